@@ -1,8 +1,9 @@
-//! The tar archives of bundles and state directories: writes them, and unpacks untrusted ones.
+//! The tar archives of bundles and state directories: writes them, and unpacks untrusted ones. It also reads saved images.
 //!
 //! An archive is a tar stream, optionally compressed with zstd or gzip. Unpacking never writes outside its target directory,
 //! and its memory and disk use are bounded. Everything here blocks. This module does not choose which files are packed.
 
+mod image;
 mod pack;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+pub(crate) use self::image::SavedImage;
 pub use self::{
     pack::{Attributes, Packer, compress},
     unpack::{Kind, unpack},

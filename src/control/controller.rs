@@ -9,11 +9,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, bundles, containers,
+    EngineTrips, LivenessTable, ReadBundle, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, bundles,
+    containers,
     engines::{
         adopt::{self, Adopter},
         adopt_sightings::Sightings,
-        discover, pool, scan,
+        discover, images, pool, scan,
     },
     migrations,
 };
@@ -45,6 +46,8 @@ pub struct Deps {
     pub rebalancing: Rebalancing,
     /// Reads the secrets with which pools pull their images.
     pub unseal: Unseal,
+    /// Reads the layers of uploaded images.
+    pub(crate) read_bundle: ReadBundle,
 }
 
 /// Starts and ends the loops as leadership comes and goes.
@@ -88,7 +91,9 @@ async fn follow<R: StateHandle>(replica: R, deps: Deps) {
             loops.spawn_boxed(bundles::run(replica.clone()));
             loops.spawn_boxed(migrations::run(replica.clone(), deps.rebalancing));
             let (access, adopter) = (deps.engines.clone(), deps.adopter.clone());
-            loops.spawn_boxed(pool::run(replica.clone(), access, adopter, deps.unseal.clone()));
+            let (unseal, read_bundle) = (deps.unseal.clone(), deps.read_bundle.clone());
+            loops.spawn_boxed(pool::run(replica.clone(), access, adopter, unseal, read_bundle));
+            loops.spawn_boxed(images::run(replica.clone(), deps.engines.clone()));
             let sightings = Arc::<Sightings>::default();
             loops.spawn_boxed(discover::run(
                 replica.clone(),

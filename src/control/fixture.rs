@@ -158,5 +158,6 @@ pub(super) fn deps(table: Arc<LivenessTable>) -> Deps {
         adopter: None,
         rebalancing: Default::default(),
         unseal: super::Unseal(Arc::new(|_| None)),
+        read_bundle: super::ReadBundle(Arc::new(|_| Box::pin(futures::stream::empty()))),
     }
 }

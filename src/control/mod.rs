@@ -40,6 +40,8 @@ pub use self::deprecated::*;
 #[cfg(feature = "program")]
 pub use self::engines::adopt;
 #[cfg(feature = "program")]
+pub(crate) use self::engines::images::ReadBundle;
+#[cfg(feature = "program")]
 pub use self::{
     controller::{Controller, Deps},
     engines::{pool_work::Unseal, round_trips::EngineTrips, scan::Scanning},

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     client::{ClientError, Condition},
-    model::{ImagePolicy, Labels, PoolSpec, error_chain},
+    model::{ImagePolicy, Labels, PoolSpec, UploadPolicy, error_chain},
 };
 
 const IMAGE: &str = "quorate-dev-pool";
@@ -20,7 +20,7 @@ const IMAGE: &str = "quorate-dev-pool";
 /// The maximum number of containers for agents with an `image`.
 const MAX_IMAGE_CONTAINERS: u32 = 16;
 
-/// Allows all images, unless the cluster has a policy from an earlier start or cannot adopt containers.
+/// Allows all images and uploads, unless the cluster has a policy from an earlier start or cannot adopt containers.
 pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
     let Ok(adoption) = dir.adoption() else {
         return Ok(());
@@ -41,7 +41,17 @@ pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
     let client = client(dir, dir.endpoints(), Duration::from_secs(5))?;
     let set = async {
         if client.image_policy().await?.policy.is_none() {
-            client.set_image_policy(&policy, Condition::Any).await?;
+            let with_uploads = ImagePolicy {
+                uploads: UploadPolicy::AsImageUser,
+                ..policy.clone()
+            };
+            match client.set_image_policy(&with_uploads, Condition::Any).await {
+                // The data directory is that of an earlier release.
+                Err(error) if error.code() == Some("not_finalized") => {
+                    client.set_image_policy(&policy, Condition::Any).await?
+                }
+                set => set?,
+            };
         }
         Ok::<_, ClientError>(())
     };

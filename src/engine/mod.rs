@@ -20,6 +20,7 @@
 mod adoption;
 mod connection;
 mod deprecated;
+mod images;
 mod last_poll;
 mod networks;
 mod observed;
@@ -33,6 +34,7 @@ use tokio::time::Instant;
 
 pub use self::adoption::adopt;
 pub use self::deprecated::*;
+pub(crate) use self::images::ImageFile;
 pub use self::{
     adoption::{
         program::{Program, ProgramError},
@@ -42,6 +44,7 @@ pub use self::{
         access::{Endpoint, EngineAccess, Relay},
         transport::Stream,
     },
+    images::PullFailure,
     networks::{EngineCallError, EngineNetwork, NewNetwork},
     pools::{PoolEngine, PoolError, RegistryLogin},
     watch::watch,

@@ -1,4 +1,4 @@
-//! The containers of pools on an engine: their image, their making and their removal.
+//! The containers of pools on an engine: their creation and their removal.
 //!
 //! Each call first looks what is there, so it may be repeated by any leader at any time. Nothing is removed that does not carry the
 //! pool's label. As everywhere, an engine's own words go no further than the log.
@@ -6,32 +6,23 @@
 use std::{collections::HashMap, time::Duration};
 
 use bollard::{
-    auth::DockerCredentials,
-    errors::Error as Bollard,
     models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountTypeEnum},
-    query_parameters::{
-        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, RemoveContainerOptionsBuilder,
-        StartContainerOptions,
-    },
+    query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions},
 };
-use futures::TryStreamExt as _;
 use serde_json::json;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::{
-    Endpoint, Program,
+    Endpoint, Program, PullFailure,
     adoption::{holder, inside::InsideError},
     connection::{calls::Connection, error::CallError},
     observed::ENABLED,
 };
-use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, Volume, text::is_plain};
+use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, Volume};
 
 /// For a container to be made, started or removed, on a machine that is busy.
 const CHANGE: Duration = Duration::from_secs(60);
-
-/// For an image to be pulled. The layers that have come are kept for the next try.
-const PULL: Duration = Duration::from_secs(600);
 
 /// Why a pool's container is not there, or still is. It may have been done all the same.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +32,7 @@ pub enum PoolError {
     Engine(String),
     /// It lacks the image.
     #[error(
-        "the image is missing and cannot be pulled: check the image name and the pool's `registry_secret`"
+        "the image is missing and cannot be pulled: check the image name, and the registry login if it is private"
     )]
     NoImage,
     /// The password would be sent in the clear.
@@ -58,6 +49,17 @@ pub enum PoolError {
     /// The container has ended.
     #[error("the container exited before it had a runner: give the pool a `command` that keeps running")]
     Ended,
+    /// A pull failed for another reason than a missing image.
+    #[error("the image cannot be pulled: {0}")]
+    Pull(PullFailure),
+    /// The managers cannot read a file of an uploaded image.
+    #[error("no reachable manager has an intact copy of the uploaded image: run `quorate deploy` again")]
+    UploadLost,
+    /// The engine refuses an uploaded image.
+    #[error(
+        "the engine cannot load the uploaded image, so a layer may be damaged: see the leader's log, then rebuild and deploy it"
+    )]
+    UploadDamaged,
 }
 
 impl From<CallError> for PoolError {
@@ -77,18 +79,6 @@ fn install_error(error: InsideError) -> PoolError {
     }
 }
 
-/// Once a pull has begun, the engine reports an error inside the body of its 200.
-fn pull_error(error: Bollard) -> PoolError {
-    match error {
-        Bollard::DockerStreamError { error } if error.contains("no space left") => PoolError::Full,
-        Bollard::DockerStreamError { .. } => PoolError::NoImage,
-        error => match CallError::from(error) {
-            CallError::Refused { words, .. } if !words.contains("no space left") => PoolError::NoImage,
-            other => other.into(),
-        },
-    }
-}
-
 /// `USER:PASSWORD` for a registry.
 pub type RegistryLogin = Zeroizing<String>;
 
@@ -102,7 +92,9 @@ pub(super) struct Listed {
 /// An engine on which a pool keeps containers.
 pub struct PoolEngine {
     pub(super) connection: Connection,
-    is_plain_tcp: bool,
+    pub(super) is_plain_tcp: bool,
+    /// The id of the cluster, for the marks of its images.
+    pub(super) cluster: String,
 }
 
 pub(super) async fn changed<T>(
@@ -133,76 +125,8 @@ impl PoolEngine {
         Ok(Self {
             connection,
             is_plain_tcp,
+            cluster: String::new(),
         })
-    }
-
-    /// The digest of an image, which is pulled if the engine lacks it. One that came from no registry goes by its id.
-    ///
-    /// # Errors
-    /// [`PoolError`].
-    pub async fn digest(&self, image: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
-        let found = match self.connection.inspect_image(image).await {
-            Err(error) if error.is_not_found() => {
-                self.pull(image, login).await?;
-                self.connection.inspect_image(image).await?
-            }
-            found => found?,
-        };
-        let is_of_repository = |digest: &String| familiar(repository(digest)) == familiar(repository(image));
-        let digest = found
-            .repo_digests
-            .into_iter()
-            .flatten()
-            .find(is_of_repository)
-            .or(found.id);
-        let digest =
-            digest.filter(|digest| digest.len() <= 400 && digest.contains("sha256:") && is_plain(digest));
-        digest.ok_or_else(|| PoolError::Engine("the engine reported no valid digest for the image".into()))
-    }
-
-    /// Makes sure that the engine has a pinned image, and returns a reference to it.
-    ///
-    /// The containerd image store gives a local image the digest `name@id`, which stops resolving when its tag moves.
-    /// No registry has that image, so the id is tried first.
-    async fn provide<'a>(
-        &self,
-        pinned: &'a str,
-        login: Option<&RegistryLogin>,
-    ) -> Result<&'a str, PoolError> {
-        let id = pinned.split_once('@').map(|(_, id)| id);
-        for reference in [pinned].into_iter().chain(id) {
-            match self.connection.inspect_image(reference).await {
-                Ok(_) => return Ok(reference),
-                Err(error) if error.is_not_found() => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        self.pull(pinned, login).await?;
-        Ok(pinned)
-    }
-
-    async fn pull(&self, image: &str, login: Option<&RegistryLogin>) -> Result<(), PoolError> {
-        if login.is_some() && self.is_plain_tcp {
-            return Err(PoolError::Exposed);
-        }
-        let login = login.and_then(|login| login.trim_end().split_once(':'));
-        let credentials = login.map(|(user, password)| DockerCredentials {
-            username: Some(user.to_owned()),
-            password: Some(password.to_owned()),
-            ..Default::default()
-        });
-        // Without a tag or a digest the engine would pull all tags.
-        let tag = if repository(image) == image { "latest" } else { "" };
-        let options = CreateImageOptionsBuilder::new()
-            .from_image(image)
-            .tag(tag)
-            .build();
-        let progress = self
-            .connection
-            .docker
-            .create_image(Some(options), None, credentials);
-        let pulled = timeout(PULL, progress.try_for_each(async |_| Ok(()))).await;
-        pulled.map_err(|_| CallError::TimedOut)?.map_err(pull_error)
     }
 
     pub(super) async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
@@ -272,7 +196,7 @@ impl PoolEngine {
             None => {
                 let image = self.provide(digest, login).await?;
                 let options = CreateContainerOptionsBuilder::new().name(&name).build();
-                match changed(docker.create_container(Some(options), body(pool, image))).await {
+                match changed(docker.create_container(Some(options), body(pool, &image))).await {
                     // The leader before is making it. The next look finds it, and only if it is the pool's.
                     Err(error) if error.status() == Some(409) => return Ok(()),
                     made => made.map_err(of_making)?,
@@ -283,7 +207,7 @@ impl PoolEngine {
             let program =
                 program.ok_or_else(|| PoolError::Engine("adoption is disabled on the leader".into()))?;
             let image = self.provide(digest, login).await?;
-            let installed = holder::install(&self.connection, &name, image, program).await;
+            let installed = holder::install(&self.connection, &name, &image, program).await;
             installed.map_err(install_error)?;
         }
         let started = changed(docker.start_container(&name, None::<StartContainerOptions>)).await;
@@ -309,20 +233,6 @@ impl PoolEngine {
         }
         Ok(())
     }
-}
-
-/// An image's name without its tag and its digest.
-fn repository(image: &str) -> &str {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    name.rsplit_once(':')
-        .filter(|(_, tag)| !tag.contains('/'))
-        .map_or(name, |(name, _)| name)
-}
-
-/// A repository as an engine writes it: without the default registry and its default namespace.
-fn familiar(repository: &str) -> &str {
-    let name = repository.strip_prefix("docker.io/").unwrap_or(repository);
-    name.strip_prefix("library/").unwrap_or(name)
 }
 
 fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
@@ -359,6 +269,7 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
         host_config: Some(HostConfig {
             nano_cpus: limit(spec.resources.cpu_millis.saturating_mul(1_000_000)),
             memory: limit(spec.resources.memory_bytes),
+            shm_size: limit(spec.shm_bytes),
             network_mode: spec.network.as_ref().map(ToString::to_string),
             mounts: (!spec.volumes.is_empty()).then(|| spec.volumes.iter().map(mount).collect()),
             ..Default::default()
@@ -378,40 +289,5 @@ fn mount(volume: &Volume) -> Mount {
         target: Some(volume.target.clone()),
         read_only: Some(volume.read_only),
         ..Default::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Bollard, PoolError, pull_error};
-
-    #[test]
-    fn a_failed_pull_reports_its_cause() {
-        let streamed = |error: &str| pull_error(Bollard::DockerStreamError { error: error.into() });
-        assert!(matches!(
-            streamed("write /var/lib/docker: no space left on device"),
-            PoolError::Full
-        ));
-        assert!(matches!(streamed("manifest unknown"), PoolError::NoImage));
-        let err = std::io::ErrorKind::ConnectionReset.into();
-        assert!(matches!(
-            pull_error(Bollard::IOError { err }),
-            PoolError::Engine(_)
-        ));
-    }
-
-    #[test]
-    fn a_port_is_no_tag() {
-        for (image, repository) in [
-            ("python", "python"),
-            ("python:3.13", "python"),
-            ("registry.example:5000/app", "registry.example:5000/app"),
-            (
-                "registry.example:5000/app:1@sha256:00",
-                "registry.example:5000/app",
-            ),
-        ] {
-            assert_eq!(super::repository(image), repository);
-        }
     }
 }

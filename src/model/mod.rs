@@ -74,6 +74,7 @@ pub use engines::adoption::*;
 pub use engines::cidr::*;
 pub use engines::discovery::*;
 pub use engines::engine::*;
+pub use engines::exact_image::*;
 pub use engines::images::*;
 pub use engines::network::*;
 pub use engines::pool::*;

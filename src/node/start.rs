@@ -1,8 +1,8 @@
 //! The parts of a manager that stand on its [`Base`], each started as the configuration says.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -77,8 +77,18 @@ impl Base {
                 max_moves: self.config.rebalance.max_moves,
             },
             unseal: self.unseal(),
+            read_bundle: self.read_bundle(),
         };
         Controller::start(self.consensus.clone(), deps, self.shutdown.child_token())
+    }
+
+    fn read_bundle(&self) -> control::ReadBundle {
+        let blobs = self.blobs.clone();
+        control::ReadBundle(Arc::new(move |parts| {
+            let blobs = blobs.clone();
+            let opened = async move { blobs.read_parts(parts, 0).await.map_err(io::Error::other) };
+            stream::once(opened).try_flatten().boxed()
+        }))
     }
 
     fn unseal(&self) -> control::Unseal {

@@ -8,9 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Planner, Waiting, target};
 use crate::{
     command::{Outcome, PoolStep},
-    model::{
-        Agent, Container, ContainerState, HostInfo, IMAGE_LABEL, Pool, PoolId, Resources, text::sanitize,
-    },
+    model::{Agent, Container, ContainerState, HostInfo, Pool, PoolId, Resources, text::sanitize},
     state::State,
 };
 
@@ -251,10 +249,11 @@ fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -
         None => HostInfo::decides(term),
         Some(found) => state.is_v2() && found.platform.is_empty() && term.starts_with("platform/"),
     };
+    let key = pool.spec.is_for_image().then(|| pool.spec.image_key());
     let may_suit = |agent: &Agent| {
         let fact = |key: &str| pool.spec.labels.get(key).or_else(|| found.as_ref()?.fact(key));
         let failing = agent.spec.constraints.failing(fact);
-        agent.spec.image.as_deref() == pool.spec.labels.get(IMAGE_LABEL) && failing.is_some_and(is_unknown)
+        agent.spec.image_key() == key && failing.is_some_and(is_unknown)
     };
     pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
-    command::{AgentCommand, AgentEdit, Command, PoolCommand, PoolStep, Precondition},
+    command::{AgentCommand, AgentEdit, BundleCommand, Command, PoolCommand, PoolStep, Precondition, Stored},
     model::{
-        AgentId, Desired, EngineId, HostInfo, Labels, MAX_IMAGES, ObservedState, POOL_LABEL, Pool, PoolId,
-        PoolSpec,
+        AgentId, Blob, BlobId, BundleId, Desired, EngineId, HostInfo, Labels, MAX_IMAGES, ObservedState,
+        POOL_LABEL, Pool, PoolId, PoolSpec, UploadedImage,
     },
     plan::{demands, replacement},
     state::{
@@ -314,6 +314,80 @@ fn an_empty_pool_looks_for_its_platform_only_from_version_2() {
         bench.deploy(1, |spec| spec.constraints = constraints).unwrap();
         assert_eq!(demands(&Arc::new(bench.state.clone())).is_empty(), version == 1);
     }
+}
+
+#[test]
+fn each_digest_of_a_tag_has_its_own_pool_and_containers() {
+    let digest = |n| format!("sha256:{}", BlobId([n; 32]));
+    let pinned = |bench: &mut StateFixture, id, n| {
+        bench.deploy(id, |spec| {
+            (spec.image, spec.image_digest) = (Some("app:1".into()), Some(digest(n)))
+        })
+    };
+    let mut bench = with_engine(3);
+    bench.apply(policy("app:1", 9)).unwrap();
+    pinned(&mut bench, 1, 1).unwrap();
+    pinned(&mut bench, 2, 2).unwrap();
+    deploy(&mut bench, 3, "app:1").unwrap();
+    assert_eq!(bench.state.images_without_pool().count(), 3);
+    bench
+        .apply(create(POOL, &format!("app:1#{}", digest(1))))
+        .unwrap();
+    assert_eq!(pool(&bench).digest, Some(format!("app@{}", digest(1))));
+    bench.apply(grow(1)).unwrap();
+    join(&mut bench, 1);
+    bench.apply(policy("app:*", 8)).unwrap();
+    assert_eq!(pool(&bench).outdated().count(), 0);
+    assert_eq!([2, 3, 1].map(|agent| bench.place(agent, 1)), [false, false, true]);
+
+    let mut bench = with_engine(2);
+    bench.apply(policy("app:1", 9)).unwrap();
+    pinned(&mut bench, 1, 1).unwrap_err();
+}
+
+#[test]
+fn an_uploaded_image_needs_the_policy_and_pins_its_bundles() {
+    let id = BundleId(BlobId([1; 32]));
+    let upload = |bench: &mut StateFixture| {
+        bench.deploy(1, |spec| {
+            let (config, layers) = (id, vec![id]);
+            spec.image = Some("upload.invalid/a1".into());
+            spec.image_digest = Some(format!("sha256:{id}"));
+            spec.image_upload = Some(Box::new(UploadedImage { config, layers }));
+        })
+    };
+    let allow = json!({"engines": ["e1"], "max": 1, "allow": [], "uploads": "allow"});
+    let allow = Command::Pool(PoolCommand::SetImagePolicy {
+        policy: serde_json::from_value(allow).unwrap(),
+        condition: Precondition::Any,
+    });
+    with_engine(2).apply(allow.clone()).unwrap_err();
+    let mut bench = with_engine(3);
+    bench.apply(policy("*", 1)).unwrap();
+    assert!(
+        upload(&mut bench)
+            .unwrap_err()
+            .to_string()
+            .contains("does not have bundle")
+    );
+    let stored = Stored {
+        blob: Blob { id: id.0, bytes: 1 },
+        as_of: bench.revision,
+        quota: u64::MAX,
+    };
+    let append = BundleCommand::Append {
+        id,
+        bytes: 1,
+        offset: 0,
+        seen: None,
+        stored,
+    };
+    bench.apply(Command::Bundle(append)).unwrap();
+    assert!(upload(&mut bench).unwrap_err().to_string().contains("--uploads"));
+    bench.apply(allow).unwrap();
+    upload(&mut bench).unwrap();
+    assert!(bench.state.bundle_user(id).is_some());
+    assert_eq!(bench.state.images_without_pool().count(), 1);
 }
 
 #[test]

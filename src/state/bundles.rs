@@ -182,7 +182,7 @@ impl State {
 
     /// Records that the deploy for which a spec's bundles were uploaded has happened.
     pub(in crate::state) fn mark_deployed(&mut self, spec: &AgentSpec) {
-        for id in spec.bundle_ids() {
+        for id in spec.stored_bundle_ids() {
             if self.is_v3()
                 && let Some(bundle) = self.bundles.get_mut(&id)
             {
@@ -204,7 +204,9 @@ impl State {
 
     /// Checks that all bundles of a spec can be deployed.
     pub(in crate::state) fn check_bundles(&self, spec: &AgentSpec) -> Result<(), Rejection> {
-        let missing = spec.bundle_ids().find(|id| self.usable_bundle(*id).is_none());
+        let missing = spec
+            .stored_bundle_ids()
+            .find(|id| self.usable_bundle(*id).is_none());
         missing.map_or(Ok(()), |id| {
             Err(Rejection::Busy(format!(
                 "the cluster does not have bundle {id}: upload it first, for example with `quorate deploy`"
@@ -244,7 +246,7 @@ impl State {
 
 fn pinned_by(agent: &Agent) -> impl Iterator<Item = BundleId> {
     let specs = agent.history.iter().map(|past| &past.spec).chain([&agent.spec]);
-    specs.flat_map(|spec| spec.bundle_ids())
+    specs.flat_map(|spec| spec.stored_bundle_ids())
 }
 
 impl Index {

@@ -1,6 +1,7 @@
 //! The `/api/v1/agents` endpoints: list, inspect, deploy, update and delete agents (the workloads that Quorate runs).
 
 pub(super) mod emergency;
+mod images;
 pub(super) mod read;
 pub(super) mod reasons;
 pub(super) mod write;

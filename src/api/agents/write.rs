@@ -12,7 +12,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
-use super::read::explanation;
+use super::{images::with_digest, read::explanation};
 use crate::{
     api::{
         App, Routes,
@@ -55,6 +55,7 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
     let mut change = Change::admit(app, request).await?;
     precondition::none(change.call.headers())?;
     let (spec, body) = change.spec().await?;
+    let spec = with_digest(&change.app, spec).await?;
     let (id, name, origin) = (AgentId(fresh_id()), spec.name.clone(), change.call.origin(&body)?);
     let command = Command::Agent(AgentCommand::Deploy { id, spec });
     if let Some(trial) = change.trial {
@@ -97,6 +98,7 @@ pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> 
             spec.check()?;
         }
     }
+    let spec = with_digest(&change.app, spec).await?;
     change.make(&body, edit(AgentEdit::Update(spec))).await
 }
 

@@ -35,7 +35,7 @@ pub(in crate::cli) struct Goal {
 
 impl Goal {
     pub(in crate::cli) fn of(action: AgentAction<'_>, change: Revision) -> Self {
-        let (mut spec, mut desired, mut replicas) = (None, None, None);
+        let (mut spec, mut desired, mut replicas) = (None::<AgentSpec>, None, None);
         match action {
             AgentAction::Update(wanted) => spec = Some(wanted.clone()),
             // This fails for a spec with fields of a newer manager.
@@ -48,6 +48,10 @@ impl Goal {
             AgentAction::Stop => desired = Some(Desired::Stopped),
             AgentAction::Pause => desired = Some(Desired::Paused),
             AgentAction::Delete => desired = Some(Desired::Removed),
+        }
+        // The managers decide these two, unless the image is an upload.
+        if let Some(spec) = spec.as_mut().filter(|spec| !spec.names_upload()) {
+            (spec.image_digest, spec.image_upload) = (None, None);
         }
         Self {
             change,
@@ -111,6 +115,11 @@ impl Goal {
         }
         self.check_rollout(agent)?;
         let spec = self.spec.get_or_insert_with(|| Arc::clone(&agent.spec));
+        if spec.image_digest.is_none() && agent.spec.image_digest.is_some() {
+            let spec = Arc::make_mut(spec);
+            spec.image_digest.clone_from(&agent.spec.image_digest);
+            spec.image_upload.clone_from(&agent.spec.image_upload);
+        }
         if !spec.runs_as(&agent.spec) {
             return Err(overtaken(name, "updated again"));
         }

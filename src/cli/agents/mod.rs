@@ -2,6 +2,7 @@
 
 pub(super) mod apply;
 mod checkpoint;
+pub(super) mod digest;
 pub(super) mod documents;
 pub(super) mod emergency;
 #[cfg(test)]
@@ -354,6 +355,7 @@ impl Replacement {
         };
         let (current, mut wanted) = (sent["spec"].take(), json!(spec));
         restore(&json!(agent.spec), &current, &mut wanted, StandIns::Literal);
+        digest::resolve(client, &spec.name, &current, &mut wanted).await?;
         Ok(Some(Self {
             current,
             wanted,

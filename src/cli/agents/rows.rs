@@ -248,6 +248,9 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
             named.join(", ")
         ))?;
     }
+    if let Some(digest) = agent.spec.image_digest.as_ref().filter(|_| has_details) {
+        print_lines(&format!("\nimage digest: {digest}\n"))?;
+    }
     if let Some((schedule, progress)) = agent.spec.schedule.as_ref().zip(agent.schedule.as_ref())
         && output.is_table()
     {

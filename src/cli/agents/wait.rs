@@ -11,7 +11,7 @@ use crate::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
     },
-    model::{AgentState, IMAGE_LABEL, text::escaped},
+    model::{AgentState, text::escaped},
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -188,11 +188,10 @@ async fn is_pool_growing(client: &Client, agent: &AgentView) -> bool {
     let Ok(pools) = client.pools(&Page::default()).await else {
         return false;
     };
-    let image = agent.spec.image.as_deref();
-    let usable = pools
-        .items
-        .iter()
-        .filter(|pool| pool.state != PoolState::Deleting && pool.spec.labels.get(IMAGE_LABEL) == image);
+    let image = agent.spec.image_key();
+    let usable = pools.items.iter().filter(|pool| {
+        pool.state != PoolState::Deleting && pool.spec.is_for_image().then(|| pool.spec.image_key()) == image
+    });
     let states: Vec<_> = usable.map(|pool| pool.state).collect();
     states.contains(&PoolState::Growing) || (image.is_some() && states.is_empty())
 }

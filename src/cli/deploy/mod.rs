@@ -4,6 +4,7 @@
 //! then does it change the cluster: it uploads the bundles, and updates one agent after the other. Every step can be repeated,
 //! so the same command completes an interrupted deployment. Progress goes to standard error, and results to standard output.
 
+mod dockerfile;
 mod files;
 mod git;
 mod infer;
@@ -63,6 +64,8 @@ pub struct DeployArgs {
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     #[command(flatten)]
+    dockerfile: dockerfile::DockerfileArgs,
+    #[command(flatten)]
     spec: SpecArgs,
 }
 
@@ -107,6 +110,9 @@ impl Deployment<'_> {
     }
 
     async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
+        if let Some(plan) = dockerfile::Plan::choose(self, &project).await? {
+            return Box::pin(plan.deploy(self, began)).await;
+        }
         let (code, git_commit) = pack_project(project.clone()).await?;
         report_credentials(&code.listing.credentials);
         for (mut draft, dependencies) in self.prepare(&project, &code).await? {
@@ -171,12 +177,18 @@ impl Deployment<'_> {
         dependencies: Option<&Archive>,
         began: Instant,
     ) -> Result<(), CliError> {
-        let Context { client, output } = self.context;
+        let client = &self.context.client;
         let mut uploaded_bytes = 0;
         if let Some(dependencies) = dependencies {
             uploaded_bytes += submit::upload(client, "dependencies", dependencies).await?;
         }
         uploaded_bytes += submit::upload(client, "code", code).await?;
+        self.activate(draft, uploaded_bytes, began).await
+    }
+
+    /// Submits a spec whose bundles are uploaded, waits for the agent, and prints the result.
+    async fn activate(&self, draft: &Draft, uploaded_bytes: u64, began: Instant) -> Result<(), CliError> {
+        let Context { client, output } = self.context;
         let change = submit::submit(client, draft).await?;
         if !self.args.no_wait {
             startup::attend(client, &change, self.args.wait).await?;

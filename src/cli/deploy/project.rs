@@ -19,7 +19,7 @@ use crate::{
 pub(super) const PROJECT_FILE: &str = "quorate.toml";
 
 /// The keys of a project file that are not fields of a spec.
-const SETTINGS: [&str; 4] = ["agents", "build", "include", "python"];
+const SETTINGS: [&str; 5] = ["agents", "build", "dockerfile", "include", "python"];
 
 /// Where a project is.
 #[derive(Debug, Clone)]
@@ -38,6 +38,7 @@ pub(super) struct Settings {
     /// The specs of several agents that share the code.
     pub agents: Option<Vec<Map<String, Value>>>,
     pub build: Option<Build>,
+    pub dockerfile: Option<super::dockerfile::Setting>,
     pub include: Vec<String>,
     /// The Python version to install dependencies for.
     pub python: Option<String>,

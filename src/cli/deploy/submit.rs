@@ -73,7 +73,7 @@ pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, 
             Err(error) if error.code() == Some("not_found") => return Ok(create(client, &draft.spec).await?),
             found => found?,
         };
-        if draft.has_inferred_name() && agent.spec.bundles.is_none() {
+        if draft.has_inferred_name() && agent.spec.bundles.is_none() && agent.spec.image_upload.is_none() {
             return Err(CliError::usage(
                 format!("agent {name} already exists, and was not deployed from a project"),
                 format!("pass `--name {name}` to replace it, or choose another name"),
@@ -82,6 +82,7 @@ pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, 
         let spec = successor(draft, &agent);
         let mut wanted = json!(spec);
         restore(&json!(agent.spec), &sent["spec"], &mut wanted, StandIns::Literal);
+        crate::cli::agents::digest::resolve(client, name, &sent["spec"], &mut wanted).await?;
         let (changed, mut revision) = (wanted != sent["spec"], agent.version);
         if changed {
             let (update, condition) = (AgentAction::UpdateJson(&wanted), Condition::Version(revision));

@@ -7,10 +7,10 @@ use crate::{
         CliError, Context,
         args::units::{cpu, seconds, size},
         containers::container::{labels, pair},
-        output::{Row, or_dash},
+        output::{Row, or_dash, word},
     },
     client::{Condition, types::ImagePolicyView},
-    model::{ImagePolicy, Name, NetworkName},
+    model::{ImagePolicy, Name, NetworkName, UploadPolicy},
 };
 
 /// The fields of the image policy to change.
@@ -28,6 +28,10 @@ pub struct PolicyFields {
     /// Allow no image; existing containers keep running
     #[arg(long, conflicts_with = "allow")]
     allow_none: bool,
+    /// Whether agents may run images that `quorate deploy` builds from a Dockerfile: no (none, the default), like other images
+    /// (allow), or as the image's user, as `docker run` does (as-image-user)
+    #[arg(long, value_name = "MODE", value_parser = ["none", "allow", "as-image-user"])]
+    uploads: Option<String>,
     /// Label for the containers, as `key=value` (repeatable; replaces the list)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair, value_delimiter = ',')]
     label: Vec<(String, String)>,
@@ -37,18 +41,32 @@ pub struct PolicyFields {
     /// Memory per container, such as `4GiB`
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
+    /// Size of /dev/shm in each container, such as `1GiB`; 0 is the engine's default
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    shm_size: Option<u64>,
     /// Time after which a container without agents is removed [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     idle: Option<u64>,
     /// Docker network for the containers; the managers must be reachable from it
     #[arg(long)]
     network: Option<NetworkName>,
-    /// Secret that contains `USER:PASSWORD`; it is sent to the registry of every allowed image
+    /// Secret that contains `USER:PASSWORD`; it is sent to the registry of every allowed image that has no --registry-login
     #[arg(long, value_name = "SECRET")]
     registry_secret: Option<Name>,
+    /// Secret that contains `USER:PASSWORD` for one registry, such as `ghcr.io=github`; `ghcr.io=` removes it (repeatable)
+    #[arg(long, value_name = "HOST=SECRET", value_parser = registry_login)]
+    registry_login: Vec<(String, Option<Name>)>,
     /// Whether agents run as the image's user, often root, without isolation from the runner and from each other [default: false]
     #[arg(long, value_name = "BOOL")]
     as_image_user: Option<bool>,
+}
+
+fn registry_login(text: &str) -> Result<(String, Option<Name>), String> {
+    let (host, secret) = text
+        .split_once('=')
+        .ok_or("write `HOST=SECRET`, such as `ghcr.io=github`")?;
+    let secret = (!secret.is_empty()).then(|| secret.parse::<Name>()).transpose();
+    Ok((host.to_owned(), secret.map_err(|why| why.to_string())?))
 }
 
 impl PolicyFields {
@@ -65,6 +83,17 @@ impl PolicyFields {
         }
         policy.resources.cpu_millis = self.cpu.unwrap_or(policy.resources.cpu_millis);
         policy.resources.memory_bytes = self.memory.unwrap_or(policy.resources.memory_bytes);
+        for (host, secret) in self.registry_login {
+            match secret {
+                Some(secret) => policy.registry_logins.insert(host, secret),
+                None => policy.registry_logins.remove(&host),
+            };
+        }
+        let uploads = self.uploads.map(|mode| match mode.as_str() {
+            "allow" => UploadPolicy::Allow,
+            "as-image-user" => UploadPolicy::AsImageUser,
+            _ => UploadPolicy::None,
+        });
         let idle = self.idle.map(|idle| idle.try_into().unwrap_or(u32::MAX));
         Ok(ImagePolicy {
             max: self.max.unwrap_or(policy.max),
@@ -72,6 +101,8 @@ impl PolicyFields {
             network: self.network.or(policy.network),
             registry_secret: self.registry_secret.or(policy.registry_secret),
             as_image_user: self.as_image_user.unwrap_or(policy.as_image_user),
+            uploads: uploads.unwrap_or(policy.uploads),
+            shm_bytes: self.shm_size.unwrap_or(policy.shm_bytes),
             ..policy
         })
     }
@@ -79,7 +110,7 @@ impl PolicyFields {
 
 impl Row for ImagePolicyView {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["ALLOW", "ENGINES", "MAX", "NETWORK", "USER"]
+        vec!["ALLOW", "ENGINES", "MAX", "NETWORK", "USER", "UPLOADS", "LOGINS"]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
@@ -92,6 +123,8 @@ impl Row for ImagePolicyView {
             policy.max.to_string(),
             or_dash(policy.network.as_ref()),
             if policy.as_image_user { "image" } else { "isolated" }.into(),
+            word(&policy.uploads),
+            listed(Vec::from_iter(policy.registry_logins.into_keys()).join(",")),
         ]
     }
 }
@@ -108,11 +141,11 @@ pub(super) async fn run(context: &Context, fields: PolicyFields) -> Result<(), C
             ),
         };
     }
-    if known.policy.is_none() && (fields.engine.is_empty() || fields.max.is_none() || fields.allow.is_empty())
-    {
+    let allows_nothing = fields.allow.is_empty() && fields.uploads.is_none();
+    if known.policy.is_none() && (fields.engine.is_empty() || fields.max.is_none() || allows_nothing) {
         return Err(CliError::local(
             "the cluster has no image policy to change",
-            "give `--engine`, `--max` and `--allow` to create one",
+            "give `--engine`, `--max`, and `--allow` or `--uploads`, to create one",
         ));
     }
     let condition = known

@@ -66,6 +66,9 @@ pub struct Fields {
     /// Memory per container, such as `4GiB`
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
+    /// Size of /dev/shm in each container, such as `1GiB`; 0 is the engine's default
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    shm_size: Option<u64>,
     /// Time after which a container without agents is removed [default: 10m]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     idle: Option<u64>,
@@ -132,6 +135,7 @@ impl Fields {
                 .map_or(spec.idle_seconds, |idle| idle.try_into().unwrap_or(u32::MAX)),
             network: self.network.or(spec.network),
             registry_secret: self.registry_secret.or(spec.registry_secret),
+            shm_bytes: self.shm_size.unwrap_or(spec.shm_bytes),
             ..spec
         })
     }

@@ -53,7 +53,7 @@ pub enum PoolCommand {
     CreateForImage {
         /// The id it gets.
         id: PoolId,
-        /// The image.
+        /// The image, followed by `#` and the digest if its agents record one.
         image: String,
     },
     /// Deletes an image pool. It is rejected if an agent needs it.
@@ -64,6 +64,8 @@ impl PoolCommand {
     /// See [`Command::since`](crate::command::Command::since).
     pub(in crate::command) fn since(&self) -> u16 {
         match self {
+            Self::Create { spec, .. } | Self::Update { spec, .. } if spec.shm_bytes > 0 => 3,
+            Self::SetImagePolicy { policy, .. } if policy.needs_v3() => 3,
             Self::Create { spec, .. } | Self::Update { spec, .. } if !spec.volumes.is_empty() => 2,
             Self::Step {
                 step: PoolStep::AddSuccessor { .. } | PoolStep::Replace(_) | PoolStep::Blocked(_),

@@ -11,6 +11,8 @@ pub(super) mod adopt_sightings;
 #[cfg(feature = "program")]
 pub(super) mod discover;
 #[cfg(feature = "program")]
+pub(super) mod images;
+#[cfg(feature = "program")]
 pub(super) mod pool;
 #[cfg(feature = "program")]
 pub(super) mod pool_work;

@@ -12,6 +12,7 @@ use tokio::{
 
 use super::{
     adopt::Adopter,
+    images::ReadBundle,
     pool_work::{Job, Unseal, Work},
 };
 use crate::{
@@ -65,10 +66,11 @@ pub(in crate::control) async fn run<R: StateHandle>(
     access: EngineAccess,
     adopter: Option<Arc<Adopter>>,
     unseal: Unseal,
+    read_bundle: ReadBundle,
 ) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Pool, ObjectKind::Agent]));
     let program = adopter.as_ref().map(|adopter| adopter.program.clone());
-    let mut work = Work::new(access, unseal, program);
+    let mut work = Work::new(access, unseal, read_bundle, program);
     let mut all = BTreeMap::<PoolId, PoolProgress>::new();
     loop {
         applied.mark_unchanged();

@@ -2,12 +2,16 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use tokio::task::{Id, JoinSet};
+use tokio::{
+    sync::Mutex,
+    task::{Id, JoinSet},
+};
 
+use super::images::{ReadBundle, digest_in};
 use crate::{
     command::PoolStep,
     engine::{Endpoint, EngineAccess, PoolEngine, PoolError, Program, RegistryLogin},
-    model::{EngineId, Name, Pool, PoolId},
+    model::{EngineId, Name, Pool, PoolId, is_upload_key},
     state::State,
     task::SpawnBoxed,
 };
@@ -51,6 +55,9 @@ type Done = Result<Option<PoolStep>, String>;
 pub(in crate::control) struct Work {
     access: EngineAccess,
     unseal: Unseal,
+    read_bundle: ReadBundle,
+    /// Held while an uploaded image is loaded into an engine.
+    loads: BTreeMap<EngineId, Arc<Mutex<()>>>,
     /// The binary that keeps the containers of image pools running; `None` if adoption is disabled.
     program: Option<Arc<Program>>,
     running: JoinSet<Done>,
@@ -61,11 +68,14 @@ impl Work {
     pub(in crate::control) fn new(
         access: EngineAccess,
         unseal: Unseal,
+        read_bundle: ReadBundle,
         program: Option<Arc<Program>>,
     ) -> Self {
         Self {
             access,
             unseal,
+            read_bundle,
+            loads: BTreeMap::new(),
             program,
             running: JoinSet::new(),
             jobs: BTreeMap::new(),
@@ -100,7 +110,9 @@ impl Work {
                 .ok_or_else(|| format!("secret `{name}` does not exist, or does not contain `USER:PASSWORD`"))
         });
         let (id, pool, state) = (pool.id, pool.clone(), state.clone());
-        let program = self.program.clone();
+        let (program, read_bundle) = (self.program.clone(), self.read_bundle.clone());
+        self.loads.retain(|_, turn| Arc::strong_count(turn) > 1);
+        let turn = self.loads.entry(engine).or_default().clone();
         let task = self.running.spawn_boxed(async move {
             let Some((name, endpoint)) = endpoint else {
                 // Nobody can reach it any more. What is left there is the operator's, who has removed the engine.
@@ -115,6 +127,7 @@ impl Work {
                 job,
                 login.transpose()?,
                 program.as_deref(),
+                (&read_bundle, &turn),
             )
             .await;
             done.map_err(|error| format!("engine `{name}`: {error}"))
@@ -152,8 +165,10 @@ async fn carry_out(
     job: Job,
     login: Option<RegistryLogin>,
     program: Option<&Program>,
+    (read_bundle, turn): (&ReadBundle, &Mutex<()>),
 ) -> Result<Option<PoolStep>, PoolError> {
     let engine = PoolEngine::open(endpoint).await?;
+    let engine = engine.for_cluster(state.cluster_id().unwrap_or_default());
     match (job, &pool.digest) {
         // No container is made before the log has the digest: two leaders could find two.
         (Job::Make(_), None) => {
@@ -161,10 +176,14 @@ async fn carry_out(
             let digest = engine.digest(&image, login.as_ref()).await?;
             Ok(Some(PoolStep::Pin { image, digest }))
         }
-        (Job::Make(number), Some(digest)) => engine
-            .make_with(pool, number, digest, login.as_ref(), program)
-            .await
-            .map(|()| None),
+        (Job::Make(number), Some(digest)) => {
+            let image = match digest_in(digest).filter(|_| is_upload_key(&pool.spec.image_key())) {
+                Some(id) => engine.load(id, read_bundle.files_of(state, pool), turn).await?,
+                None => digest.clone(),
+            };
+            let made = engine.make_with(pool, number, &image, login.as_ref(), program);
+            made.await.map(|()| None)
+        }
         (Job::Remove(number), _) if pool.members.get(&number).is_some_and(|one| one.has_unsaved) => {
             engine.keep(pool.id, &pool.member_name(number)).await?;
             Ok(Some(PoolStep::Removed(number)))

@@ -264,6 +264,14 @@ impl Connection {
         query::each(&self.way, &self.versioned("/networks"), MOST, take).await
     }
 
+    /// Passes each image to `take`.
+    pub(in crate::engine) async fn images(
+        &self,
+        take: impl FnMut(Image) -> Result<(), ResponseTooLarge>,
+    ) -> Result<(), CallError> {
+        query::each(&self.way, &self.versioned("/images/json"), MOST, take).await
+    }
+
     /// How long an engine takes to answer nothing at all.
     pub(in crate::engine) async fn ping(&self) -> Result<Duration, CallError> {
         let began = Instant::now();

@@ -224,6 +224,8 @@ pub(in crate::engine) struct Image {
     pub id: Option<String>,
     #[serde(deserialize_with = "few")]
     pub repo_digests: Option<Vec<String>>,
+    #[serde(deserialize_with = "few")]
+    pub repo_tags: Option<Vec<String>>,
     pub config: Option<ImageConfig>,
 }
 

@@ -11,7 +11,7 @@ use utoipa::{
 use crate::model::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy,
     Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
-    Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
+    Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy, UploadedImage,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
@@ -162,6 +162,13 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 256, pattern = "^[A-Za-z0-9][A-Za-z0-9._/:@-]*$")]
     pub image: Option<String>,
+    /// The digest that `image` had when it was deployed. The managers set it. To choose a digest, write it in `image`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^sha256:[0-9a-f]{64}$")]
+    pub image_digest: Option<String>,
+    /// The bundles of an image that was built from a Dockerfile. `quorate deploy` sets this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_upload: Option<Box<UploadedImage>>,
     /// Whether the agent has keys, which are addressed as `AGENT@KEY`. Each key has its own state, timers and message order.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keyed: bool,
@@ -235,6 +242,8 @@ named!(
         "mailbox",
         "bundles",
         "image",
+        "image_digest",
+        "image_upload",
         "keyed",
         "keys",
         "schedule",
@@ -303,6 +312,7 @@ impl AgentSpec {
             .flat_map(|check| check.command.iter().chain(&check.path));
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
         args + env
+            + self.exact_image_bytes()
             + self.hub_bytes()
             + self.expose.as_deref().map_or(0, Expose::bytes)
             + self.bundles.as_ref().map_or(0, |_| BUNDLES_BYTES)
@@ -320,7 +330,7 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
+        if self.has_exact_image() || self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
             return 3;
         }
         let has_timeout = self

@@ -81,6 +81,7 @@ impl AgentSpec {
             return Err(SpecError::NoCommand);
         }
         self.image.as_deref().map_or(Ok(()), image)?;
+        self.check_exact_image()?;
         line("command", &self.command)?;
         arguments("args", &self.args)?;
         environment(&self.env)?;
@@ -206,6 +207,7 @@ impl PoolSpec {
         within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
         image(&self.image)?;
         self.check_volumes()?;
+        within("shm_bytes", self.shm_bytes, 0..=1 << 40)?;
         arguments("command", &self.command)?;
         environment(&self.env)?;
         rule(
@@ -251,6 +253,8 @@ impl ImagePolicy {
     /// [`SpecError`] names the field and the bound.
     pub fn check(&self) -> Result<(), SpecError> {
         bounded("allow", self.allow.len(), MAX_IMAGE_PATTERNS)?;
+        self.check_logins()?;
+        within("shm_bytes", self.shm_bytes, 0..=1 << 40)?;
         for pattern in &self.allow {
             rule(
                 image(&pattern.replace('*', "x")).is_ok(),

@@ -8,9 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::pool::is_zero;
 use crate::model::{
-    Container, Labels, Name, NetworkName, POOL_LABEL, PoolId, PoolSpec, Resources, Revision,
-    encoding::named::named,
+    Container, IMAGE_DIGEST_LABEL, Labels, Name, NetworkName, POOL_LABEL, PoolId, PoolSpec, Resources,
+    Revision, SpecError, UploadPolicy, encoding::named::named, is_upload_key, registry_of, split_image_key,
 };
 
 /// The label whose value is the image that a pool and its containers are reserved for.
@@ -18,6 +19,9 @@ pub const IMAGE_LABEL: &str = "quorate.image";
 
 /// The maximum number of patterns in [`ImagePolicy::allow`].
 pub const MAX_IMAGE_PATTERNS: usize = 64;
+
+/// The maximum number of entries in [`ImagePolicy::registry_logins`].
+const MAX_REGISTRY_LOGINS: usize = 64;
 
 /// The maximum number of different images in the current specs of all agents.
 pub const MAX_IMAGES: usize = 50;
@@ -55,13 +59,23 @@ pub struct ImagePolicy {
     /// The network that the containers are connected to. Defaults to the engine's default network.
     #[serde(default)]
     pub network: Option<NetworkName>,
-    /// The secret that holds `USER:PASSWORD`. It is sent to the registry of every allowed image.
+    /// The secret that holds `USER:PASSWORD`. It is sent to the registry of every allowed image that has no entry in
+    /// `registry_logins`.
     #[serde(default)]
     pub registry_secret: Option<Name>,
     /// Run agents as the image's user with all of its privileges, as `docker run` does. They are then not isolated from the runner,
     /// or from other agents in the same container.
     #[serde(default)]
     pub as_image_user: bool,
+    /// Whether agents may run images that `quorate deploy` builds from a Dockerfile and uploads. `allow` does not apply to them.
+    #[serde(default, skip_serializing_if = "UploadPolicy::is_none")]
+    pub uploads: UploadPolicy,
+    /// For each registry, such as `ghcr.io` or `docker.io`, the secret that holds its `USER:PASSWORD`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_logins: BTreeMap<String, Name>,
+    /// The size of `/dev/shm` in each container, in bytes. Zero means the engine's default, usually 64 MiB.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub shm_bytes: u64,
 }
 
 named!(
@@ -71,7 +85,10 @@ named!(
         "resources",
         "network",
         "registry_secret",
-        "as_image_user"
+        "as_image_user",
+        "uploads",
+        "registry_logins",
+        "shm_bytes"
     ]
 );
 
@@ -92,6 +109,9 @@ impl Default for ImagePolicy {
             network: None,
             registry_secret: None,
             as_image_user: false,
+            uploads: UploadPolicy::None,
+            registry_logins: BTreeMap::new(),
+            shm_bytes: 0,
         }
     }
 }
@@ -102,11 +122,41 @@ impl ImagePolicy {
         self.allow.iter().any(|pattern| matches_reference(pattern, image))
     }
 
-    /// The spec of an image's pool.
+    /// The secret with the login for an image's registry.
+    pub(crate) fn secret_for(&self, image: &str) -> Option<&Name> {
+        let own = self.registry_logins.get(registry_of(image));
+        own.or(self.registry_secret.as_ref())
+    }
+
+    /// Whether it has a field that managers before cluster version 3 would lose.
+    pub(crate) fn needs_v3(&self) -> bool {
+        !self.uploads.is_none() || !self.registry_logins.is_empty() || self.shm_bytes > 0
+    }
+
+    pub(in crate::model) fn check_logins(&self) -> Result<(), SpecError> {
+        let is_registry = |host: &String| {
+            let is_plain = host
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || ".:-".contains(c));
+            is_plain && host.len() <= 255 && registry_of(&format!("{host}/app")) == host
+        };
+        if self.registry_logins.len() <= MAX_REGISTRY_LOGINS && self.registry_logins.keys().all(is_registry) {
+            return Ok(());
+        }
+        Err(SpecError::Rule(
+            "`registry_logins` takes up to 64 registries, each a host without a scheme or a path, such as `ghcr.io`, \
+             `docker.io` or `localhost:5000`",
+        ))
+    }
+
+    /// The spec of an image's pool. `image` may be followed by `#` and the digest that its agents record.
     pub fn pool_spec(&self, name: Name, image: &str) -> PoolSpec {
+        let (is_upload, (image, digest)) = (is_upload_key(image), split_image_key(image));
         let labels = self.labels.iter().chain([(IMAGE_LABEL, image)]);
+        let labels = labels.chain(digest.map(|digest| (IMAGE_DIGEST_LABEL, digest)));
+        let as_image_user = self.as_image_user || (is_upload && self.uploads == UploadPolicy::AsImageUser);
         // Always set, because the runner would otherwise inherit it from the image's `ENV`.
-        let separation = if self.as_image_user { "none" } else { "users" };
+        let separation = if as_image_user { "none" } else { "users" };
         PoolSpec {
             engines: self.engines.clone(),
             image: image.to_owned(),
@@ -116,7 +166,8 @@ impl ImagePolicy {
             idle_seconds: self.idle_seconds,
             network: self.network.clone(),
             env: BTreeMap::from([("QUORATE_AGENTS_SEPARATION".to_owned(), separation.to_owned())]),
-            registry_secret: self.registry_secret.clone(),
+            registry_secret: self.secret_for(image).filter(|_| !is_upload).cloned(),
+            shm_bytes: self.shm_bytes,
             ..PoolSpec::named(name)
         }
     }
@@ -255,6 +306,28 @@ mod tests {
             };
             let spec = policy.pool_spec("p".parse().unwrap(), "app");
             assert_eq!(spec.env["QUORATE_AGENTS_SEPARATION"], level);
+        }
+    }
+
+    #[test]
+    fn each_registry_gets_only_its_own_login() {
+        let with = |host: &str| ImagePolicy {
+            registry_logins: [(host.into(), "own".parse().unwrap())].into(),
+            ..ImagePolicy::default()
+        };
+        for (host, image, is_sent) in [
+            ("ghcr.io", "ghcr.io/team/app:1", true),
+            ("ghcr.io", "ghcr.io.example/app", false),
+            ("ghcr.io", "team/ghcr.io", false),
+            ("docker.io", "team/app", true),
+            ("localhost:5000", "localhost:5001/app", false),
+        ] {
+            with(host).check_logins().unwrap();
+            let spec = with(host).pool_spec("p".parse().unwrap(), image);
+            assert_eq!(spec.registry_secret.is_some(), is_sent, "{host} {image}");
+        }
+        for host in ["https://ghcr.io", "ghcr.io/team", "ghcr", ""] {
+            with(host).check_logins().unwrap_err();
         }
     }
 

@@ -5,6 +5,7 @@ pub(super) mod adoption;
 pub(super) mod cidr;
 pub(super) mod discovery;
 pub(super) mod engine;
+pub(super) mod exact_image;
 pub(super) mod images;
 pub(super) mod network;
 pub(super) mod pool;

@@ -67,6 +67,13 @@ pub struct PoolSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 32)]
     pub volumes: Vec<Volume>,
+    /// The size of `/dev/shm` in each container, in bytes. Zero means the engine's default, usually 64 MiB.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub shm_bytes: u64,
+}
+
+pub(super) fn is_zero(bytes: &u64) -> bool {
+    *bytes == 0
 }
 
 /// A volume or a directory that is mounted in a pool's containers.
@@ -105,7 +112,8 @@ named!(
         "network",
         "env",
         "registry_secret",
-        "volumes"
+        "volumes",
+        "shm_bytes"
     ]
 );
 
@@ -126,6 +134,7 @@ impl PoolSpec {
             env: BTreeMap::new(),
             registry_secret: None,
             volumes: Vec::new(),
+            shm_bytes: 0,
         }
     }
 

@@ -29,6 +29,7 @@ pub(in crate::plan) struct OwnedKey {
     resources: Resources,
     constraints: Constraints,
     image: Option<String>,
+    image_digest: Option<String>,
     strategy: Strategy,
 }
 
@@ -38,6 +39,7 @@ impl OwnedKey {
             resources: spec.resources,
             constraints: spec.constraints.clone(),
             image: spec.image.clone(),
+            image_digest: spec.image_digest.clone(),
             strategy: spec.strategy,
         }
     }
@@ -47,6 +49,7 @@ impl OwnedKey {
             resources: self.resources,
             constraints: &self.constraints,
             image: self.image.as_deref(),
+            image_digest: self.image_digest.as_deref(),
         }
     }
 

@@ -84,8 +84,8 @@ impl<'a> Waits<'a> {
                 Err(why) => refusals.add(why),
             }
         }
-        let image = agent.spec.image.as_deref();
-        if let Some(why) = image.and_then(|image| self.state.image_obstacle(image)) {
+        let image = agent.spec.image_key();
+        if let Some(why) = image.and_then(|image| self.state.image_obstacle(&image)) {
             return Wait::Refused {
                 why: sanitize(&why, LONGEST).into(),
                 remedy: "`quorate pool ls` shows the pools of all images",

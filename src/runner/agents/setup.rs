@@ -163,6 +163,9 @@ impl Setup {
             launch.env.extend([("QUORATE_EXPOSE".into(), "keys".into())]);
         }
         facilities.bundles.configure(spec, &mut launch);
+        if let Some(dir) = facilities.inherited.dir_of_default_command(spec) {
+            launch.dir = dir;
+        }
         if let Some(account) = files.owner {
             launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
         }

@@ -30,6 +30,8 @@ pub struct Needs<'a> {
     pub constraints: &'a Constraints,
     /// The image that the container must be reserved for.
     pub image: Option<&'a str>,
+    /// The digest of that image, if the spec records one.
+    pub image_digest: Option<&'a str>,
 }
 
 impl<'a> Needs<'a> {
@@ -39,6 +41,7 @@ impl<'a> Needs<'a> {
             resources: spec.resources,
             constraints: &spec.constraints,
             image: spec.image.as_deref(),
+            image_digest: spec.image_digest.as_deref(),
         }
     }
 }
@@ -111,6 +114,8 @@ pub enum FilterFailure<'a> {
     RunnerBefore03,
     /// The replica's state directory could not be saved, and is in another container.
     UnsavedElsewhere,
+    /// The container was created for another digest of the agent's image.
+    OtherDigest,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -271,7 +276,10 @@ fn health(container: &Container) -> Result<(), FilterFailure<'_>> {
 
 fn image<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     match needs.image {
-        wanted if wanted == offer.container.reserved_image() => Ok(()),
+        wanted if wanted == offer.container.reserved_image() => {
+            let is_same = needs.image_digest == offer.container.reserved_digest();
+            is_same.then_some(()).ok_or(FilterFailure::OtherDigest)
+        }
         Some(image) => Err(FilterFailure::OtherImage { image }),
         None => Err(FilterFailure::Reserved),
     }
@@ -308,6 +316,7 @@ impl fmt::Display for FilterFailure<'_> {
             ),
             Self::Reserved => f.write_str("is reserved for agents that name its image"),
             Self::OtherImage { image } => write!(f, "was not created for image `{image}`"),
+            Self::OtherDigest => f.write_str("has another build of the image"),
             Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
             Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
@@ -342,7 +351,7 @@ impl FilterFailure<'_> {
             Self::Drained => "run `quorate container undrain` on one of them, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
             Self::Reserved => "add a container, or give the agent an `image`",
-            Self::OtherImage { .. } => "`quorate pool ls` shows the pool of its image",
+            Self::OtherImage { .. } | Self::OtherDigest => "`quorate pool ls` shows the pool of its image",
             Self::Mismatch { term, .. } if is_found(term) => {
                 "add a container with that capability, or change the agent's `constraints`"
             }
@@ -373,6 +382,7 @@ impl FilterFailure<'_> {
             Self::Unhealthy => format!("{n} {is} unhealthy"),
             Self::Reserved => format!("{n} {is} reserved for agents with an `image`"),
             Self::OtherImage { image } => format!("{n} {is} not for image `{image}`"),
+            Self::OtherDigest => format!("{n} {has} another build of the image"),
             Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
             Self::NoRoom { needs, free } => {
                 let apart = if needs.fits(*free) {

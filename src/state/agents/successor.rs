@@ -23,11 +23,7 @@ impl State {
         }
         let (count, why) = self.first_obstacle(agent, outdated, now)?;
         outdated.truncate(count);
-        let of_image = agent
-            .spec
-            .image
-            .as_deref()
-            .and_then(|image| self.image_obstacle(image));
+        let of_image = agent.spec.image_key().and_then(|key| self.image_obstacle(&key));
         (count == 0).then(|| match of_image {
             Some(cause) => bounded(&format!("{cause}; {why}")),
             None => bounded(&why),

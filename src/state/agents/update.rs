@@ -83,7 +83,7 @@ impl State {
             return Ok(());
         }
         self.admit_spec(known, &spec)?;
-        if spec.image != known.spec.image {
+        if spec.image_key() != known.spec.image_key() {
             self.check_image(&spec)?;
         }
         if spec.expose != known.spec.expose {

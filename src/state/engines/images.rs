@@ -2,12 +2,16 @@
 //!
 //! A spec is checked against the policy when it gets its image. An image that is disallowed later keeps its containers and their
 //! agents, but gets no new containers. The leader proposes the creation and deletion of image pools, and apply checks them again.
+//! Pools are looked up by image key, so each digest of a tag has its own pool.
 
 use std::sync::Arc;
 
 use crate::{
     command::{Outcome, Precondition, Rejection},
-    model::{Agent, AgentSpec, ImagePolicy, ImageSettings, MAX_IMAGES, Pool, PoolId, image_pool_name},
+    model::{
+        Agent, AgentSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES, Pool, PoolId,
+        image_pool_name, is_upload_key, repository, split_image_key,
+    },
     state::{Decision, Index, State, cluster::quota::MAX_POOLS},
 };
 
@@ -27,21 +31,23 @@ impl State {
             version: self.revision,
         };
         for pool in self.image_pools().cloned().collect::<Vec<_>>() {
-            let spec = policy.pool_spec(pool.spec.name.clone(), &pool.spec.image);
+            let spec = policy.pool_spec(pool.spec.name.clone(), &pool.spec.image_key());
             self.update_pool((*pool).clone(), Arc::new(spec));
         }
         Ok(Outcome::Done)
     }
 
-    pub(super) fn create_image_pool(&mut self, id: PoolId, image: &str) -> Decision {
-        let is_needed = self.images_without_pool().any(|one| one == image);
+    pub(super) fn create_image_pool(&mut self, id: PoolId, key: &str) -> Decision {
+        let (image, digest) = split_image_key(key);
+        let is_needed = self.images_without_pool().any(|one| one == key);
         let policy = self.images.policy.as_ref().filter(|_| is_needed);
         let Some((policy, name)) = policy.zip(image_pool_name(id, image)) else {
             return Err(Rejection::Busy(format!("image `{image}` needs no new pool")));
         };
-        let spec = Arc::new(policy.pool_spec(name, image));
+        let spec = Arc::new(policy.pool_spec(name, key));
         self.has_room_for_pool(id, &spec)?;
-        self.create_pool(id, &spec)
+        let digest = digest.map(|digest| format!("{}@{digest}", repository(image)));
+        self.create_pool(id, &spec, digest)
     }
 
     pub(super) fn delete_unused_pool(&mut self, id: PoolId) -> Decision {
@@ -54,7 +60,9 @@ impl State {
 
     /// Checks the image of a new agent, or a changed image.
     pub(in crate::state) fn check_image(&self, spec: &AgentSpec) -> Result<(), Rejection> {
-        let Some(image) = &spec.image else { return Ok(()) };
+        let Some(image) = &spec.image_key() else {
+            return Ok(());
+        };
         if let Some(why) = self.image_refusal(image) {
             return Err(Rejection::Busy(why));
         }
@@ -67,7 +75,14 @@ impl State {
         Ok(())
     }
 
-    fn image_refusal(&self, image: &str) -> Option<String> {
+    fn image_refusal(&self, key: &str) -> Option<String> {
+        if is_upload_key(key) {
+            let policy = self.images.policy.as_ref();
+            return policy.is_none_or(|policy| policy.uploads.is_none()).then(|| {
+                "uploaded images are not allowed: an admin can allow them with `quorate pool images --uploads`".into()
+            });
+        }
+        let (image, _) = split_image_key(key);
         match &self.images.policy {
             Some(policy) if policy.allows(image) => None,
             Some(_) => Some(format!(
@@ -91,8 +106,17 @@ impl State {
             .filter(|pool| pool.spec.is_for_image() && !pool.deleted)
     }
 
-    fn image_pool(&self, image: &str) -> Option<&Arc<Pool>> {
-        self.image_pools().find(|pool| pool.spec.image == image)
+    pub(crate) fn image_pool(&self, key: &str) -> Option<&Arc<Pool>> {
+        let wanted = split_image_key(key);
+        self.image_pools()
+            .find(|pool| (pool.spec.image.as_str(), pool.spec.labels.get(IMAGE_DIGEST_LABEL)) == wanted)
+    }
+
+    /// The uploaded image of a pool, from the spec of its agent.
+    #[cfg(feature = "program")]
+    pub(crate) fn uploaded_image(&self, pool: &Pool) -> Option<&crate::model::UploadedImage> {
+        let users = self.index.image_users.get(&pool.spec.image_key())?;
+        self.agent(*users.get_min()?)?.spec.image_upload.as_deref()
     }
 
     /// The allowed images that agents name and that have no pool yet, as far as the cluster has room for pools.
@@ -110,14 +134,14 @@ impl State {
                 .members
                 .keys()
                 .filter_map(|number| self.pool_container(pool, *number));
-            !self.index.image_users.contains_key(&pool.spec.image)
+            !self.index.image_users.contains_key(&pool.spec.image_key())
                 && containers.all(|one| self.is_idle(one.id))
         })
     }
 
     /// Whether the policy lets a pool create containers. It does not restrict an admin's own pools.
     pub fn may_create_containers(&self, pool: &Pool) -> bool {
-        !pool.spec.is_for_image() || self.image_refusal(&pool.spec.image).is_none()
+        !pool.spec.is_for_image() || self.image_refusal(&pool.spec.image_key()).is_none()
     }
 
     /// How many containers a pool may add. Image pools share one maximum.
@@ -133,11 +157,12 @@ impl State {
     }
 
     /// Why the agents of an image have no further container yet. It is `None` if the pool could simply add one.
-    pub fn image_obstacle(&self, image: &str) -> Option<String> {
-        if let Some(why) = self.image_refusal(image) {
+    pub fn image_obstacle(&self, key: &str) -> Option<String> {
+        if let Some(why) = self.image_refusal(key) {
             return Some(why);
         }
-        let Some(pool) = self.image_pool(image) else {
+        let (image, _) = split_image_key(key);
+        let Some(pool) = self.image_pool(key) else {
             return Some(match self.pools.len() < MAX_POOLS {
                 true => format!("a pool is being created for image `{image}`"),
                 false => format!(
@@ -164,7 +189,7 @@ impl State {
 
     /// Names an agent of an image pool that needs more than any of its containers may have, and that limit.
     fn oversized_agent(&self, pool: &Pool) -> Option<String> {
-        let users = self.index.image_users.get(&pool.spec.image)?;
+        let users = self.index.image_users.get(&pool.spec.image_key())?;
         users.iter().find_map(|id| {
             let spec = &self.agent(*id)?.spec;
             let granted = spec.resources.at_most(pool.spec.resources);
@@ -185,16 +210,13 @@ impl State {
 
 impl Index {
     pub(in crate::state) fn note_image(&mut self, agent: &Agent) {
-        if let Some(image) = &agent.spec.image {
-            self.image_users
-                .entry(image.clone())
-                .or_default()
-                .insert(agent.id);
+        if let Some(image) = agent.spec.image_key() {
+            self.image_users.entry(image).or_default().insert(agent.id);
         }
     }
 
     pub(in crate::state) fn forget_image(&mut self, agent: &Agent) {
-        if let Some(image) = &agent.spec.image
+        if let Some(image) = &agent.spec.image_key()
             && let Some(users) = self.image_users.get_mut(image)
         {
             users.remove(&agent.id);

@@ -30,7 +30,7 @@ impl State {
             PoolCommand::Create { id, spec } => {
                 self.has_room_for_pool(*id, spec)?;
                 self.knows_engines(&spec.engines)?;
-                return self.create_pool(*id, spec);
+                return self.create_pool(*id, spec, None);
             }
             PoolCommand::Update { id, spec, condition } => {
                 let pool = self.pool_to_change(*id, condition)?;
@@ -79,13 +79,18 @@ impl State {
     }
 
     /// The caller has checked [`Self::has_room_for_pool`].
-    pub(super) fn create_pool(&mut self, id: PoolId, spec: &Arc<PoolSpec>) -> Decision {
+    pub(super) fn create_pool(
+        &mut self,
+        id: PoolId,
+        spec: &Arc<PoolSpec>,
+        digest: Option<String>,
+    ) -> Decision {
         self.put_pool(Pool {
             id,
             spec: spec.clone(),
             members: Default::default(),
             next: 1,
-            digest: None,
+            digest,
             found: None,
             reason: "created".into(),
             trouble: None,

@@ -73,7 +73,7 @@ pub(in crate::state) struct Index {
     pub blob_bytes: u64,
     /// Which agents have a generation with which bundle.
     pub bundle_pins: OrdSet<(BundleId, AgentId)>,
-    /// The agents whose current spec names each image.
+    /// The agents whose current spec names each image, by image key.
     pub image_users: OrdMap<String, OrdSet<AgentId>>,
     /// The migrations that are under way.
     pub moving: OrdMap<ReplicaId, MigrationId>,

@@ -8,8 +8,13 @@ use serde_json::Value;
 
 use crate::{cli::agents::Replacement, model::HostInfo};
 
-/// Copies an agent's bundles to its new spec, with the constraints on the platform that its dependencies were built for.
+/// Copies an agent's bundles or uploaded image to its new spec, with the constraints on the platform that its dependencies were built for.
 pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement) {
+    if current.get("image_upload").is_some() && wanted.get("image").is_none() {
+        for field in ["image", "image_digest", "image_upload"] {
+            wanted[field] = current[field].clone();
+        }
+    }
     let Some(bundles) = current.get("bundles") else {
         return;
     };

@@ -28,6 +28,7 @@ function summary({ id, version, spec }) {
   return keyValues([
     ["Kind", words(spec.kind)],
     spec.image && ["Image", h("code", spec.image)],
+    spec.image_digest && ["Image digest", h("code", spec.image_digest)],
     spec.command && ["Command", h("code", [spec.command, ...spec.args].join(" ").slice(0, MAX_COMMAND_LENGTH))],
     spec.bundles && ["Code", "Uploaded with quorate deploy"],
     ["Labels", labelList(spec.labels)],

@@ -1,5 +1,8 @@
 //! Agents that name an `image`, and pools with volumes and changing specs, on the real engine.
 
+mod dockerfile;
+mod tags;
+
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use quorate::{
@@ -25,9 +28,24 @@ impl Drop for Fixture {
         for id in self.containers() {
             let _ = docker(&["rm", "--force", "--volumes", &id]);
         }
+        let built = docker(&["images", "--quiet", "--filter", &format!("label={}", self.label)]);
+        for id in built.unwrap_or_default().lines() {
+            let _ = docker(&["rmi", "--force", id]);
+        }
         let _ = docker(&["volume", "rm", "--force", &self.image]);
         let _ = docker(&["rmi", "--force", &self.image]);
     }
+}
+
+/// The engine's images of a repository, each with its tag and its id.
+fn tags(repository: &str) -> String {
+    docker(&[
+        "images",
+        "--format",
+        "{{.Repository}}:{{.Tag}} {{.ID}}",
+        repository,
+    ])
+    .unwrap()
 }
 
 impl Fixture {
@@ -35,6 +53,7 @@ impl Fixture {
         let label = format!("test={:016x}", rand::random::<u64>());
         let binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/static/quorate");
         let managers = Cluster::of(3)
+            .with_gateways()
             .set("adoption.enabled", true)
             .set("adoption.binary", binary.display())
             .set("adoption.selector", &label)

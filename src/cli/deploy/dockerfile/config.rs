@@ -1,0 +1,130 @@
+//! What an image's configuration adds to a spec, so that the agent runs as it would with `docker run`.
+
+use serde_json::Value;
+
+use super::build::damaged;
+use crate::{
+    archive::SavedImage,
+    cli::{CliError, deploy::specs::Draft},
+    model::{AgentKind, AgentSpec, BlobId, MAX_IMAGE_LAYERS, UploadedImage, sha256_of, text::escaped},
+};
+
+/// The ports that are preferred among several exposed ones, in this order.
+const HTTP_PORTS: [u16; 5] = [80, 8080, 8000, 3000, 5000];
+
+/// An image's configuration, in the OCI format.
+pub(super) struct ImageConfig {
+    json: Value,
+    /// The SHA-256 of each layer, uncompressed.
+    pub layers: Vec<BlobId>,
+}
+
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+fn keys(object: &Value) -> impl Iterator<Item = &str> {
+    let fields = object.as_object().into_iter().flatten();
+    fields.map(|(key, _)| key.as_str())
+}
+
+fn port(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|port| *port > 0)
+}
+
+impl ImageConfig {
+    pub(super) fn of(image: &SavedImage) -> Result<Self, CliError> {
+        let json = serde_json::from_slice(&image.config).map_err(|error| damaged(&error))?;
+        Self::parse(json, image.layers.len())
+    }
+
+    pub(super) fn parse(json: Value, count: usize) -> Result<Self, CliError> {
+        if count > MAX_IMAGE_LAYERS {
+            return Err(CliError::local(
+                format!("the image has {count} layers, and the limit is {MAX_IMAGE_LAYERS}"),
+                "combine some `RUN` and `COPY` instructions, or use a multi-stage build",
+            ));
+        }
+        let layers: Vec<_> = texts(&json["rootfs"]["diff_ids"]).filter_map(sha256_of).collect();
+        if layers.len() != count {
+            return Err(damaged(&"its configuration does not list its layers"));
+        }
+        Ok(Self { json, layers })
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        let mut all = texts(&self.json["config"]["Env"]);
+        all.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// The TCP port of `EXPOSE`. The last such instruction takes precedence, because earlier ones may be those of the base image.
+    fn exposed_port(&self) -> Option<u16> {
+        let exposed = keys(&self.json["config"]["ExposedPorts"]);
+        let exposed: Vec<_> = exposed
+            .filter_map(|key| port(key.strip_suffix("/tcp")?))
+            .collect();
+        let history = self.json["history"].as_array().into_iter().flatten();
+        let mut instructions = history.filter_map(|step| step["created_by"].as_str()?.split_once("EXPOSE "));
+        let last = instructions.next_back().map_or("", |(_, ports)| ports);
+        let named: Vec<_> = last
+            .split(|c: char| !c.is_ascii_digit())
+            .filter_map(port)
+            .collect();
+        exposed.into_iter().min_by_key(|port| {
+            let preference = HTTP_PORTS.iter().position(|known| known == port);
+            (!named.contains(port), preference.unwrap_or(usize::MAX), *port)
+        })
+    }
+
+    /// The port that the agent listens on, if the spec leaves that to the image.
+    fn port_for(&self, spec: &AgentSpec) -> Option<u16> {
+        let may_listen = match &spec.expose {
+            Some(_) => spec.must_listen() && !spec.is_bridged(),
+            // An agent with its own command may be a worker that shares the image of a server.
+            None => spec.command.is_empty() && spec.kind == AgentKind::Service,
+        };
+        let variable = spec.env.get("PORT").map(String::as_str).or(self.variable("PORT"));
+        let found = variable.and_then(port).or_else(|| self.exposed_port());
+        found.filter(|_| may_listen && spec.ports.is_empty())
+    }
+
+    /// Gives a draft the image's name, port and working directory.
+    pub(super) fn complete(&self, draft: &mut Draft) -> Result<(), CliError> {
+        let (spec, config) = (&mut draft.spec, &self.json["config"]);
+        let mut words = texts(&config["Entrypoint"]).chain(texts(&config["Cmd"]));
+        if spec.command.is_empty() && spec.args.is_empty() && words.next().is_none() {
+            return Err(CliError::usage(
+                "the image has no `CMD` or `ENTRYPOINT`",
+                "add one to the Dockerfile, or pass --dockerfile and give a command after `--`",
+            ));
+        }
+        spec.image = Some(UploadedImage::name_for(&spec.name));
+        // Without this, the runner would give the agent a directory of its own.
+        if matches!(config["WorkingDir"].as_str(), None | Some("" | "/")) {
+            spec.working_dir.get_or_insert_with(|| "/".into());
+        }
+        if let Some(port) = self.port_for(spec) {
+            spec.ports = vec![port];
+            if self.variable("PORT").is_none() {
+                spec.env.entry("PORT".into()).or_insert_with(|| port.to_string());
+            }
+            let hint = match spec.expose {
+                Some(_) => "",
+                None => " (pass `--expose http` to give it a URL)",
+            };
+            draft.inferred.push(("port", format!("{port}{hint}")));
+        }
+        Ok(())
+    }
+
+    pub(super) fn mention_volumes(&self) {
+        let volumes: Vec<_> = keys(&self.json["config"]["Volumes"]).collect();
+        if !volumes.is_empty() {
+            eprintln!(
+                "warning: files in {} are deleted with the container, for example by the next deployment; keep data in \
+                 $QUORATE_STATE_DIR, which --state-dir provides",
+                escaped(&volumes.join(", "))
+            );
+        }
+    }
+}

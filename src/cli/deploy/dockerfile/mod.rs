@@ -1,0 +1,261 @@
+//! Deploys a project from its Dockerfile, without a registry.
+//!
+//! The user's own `docker build` runs on this machine. The image's layers are uploaded as bundles, so an edit sends only the
+//! layers that it changed. The leader then loads the image into the engines of the image policy.
+//!
+//! A project that can also run from a code bundle does so, unless the user asks for the Dockerfile or the agent already runs it.
+
+mod build;
+mod config;
+mod layers;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use clap::Args;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+use self::{build::Scratch, config::ImageConfig};
+use super::{
+    DeployArgs, Deployment,
+    files::Listing,
+    infer::Sources,
+    project::Project,
+    specs::{self, Draft, Overrides},
+};
+use crate::{
+    cli::{CliError, output::bytes},
+    client::Client,
+    model::{UPLOAD_REGISTRY, text::escaped},
+};
+
+const DOCKERFILE: &str = "Dockerfile";
+
+/// The options that choose between a Dockerfile and a code bundle.
+#[derive(Debug, Args)]
+pub(super) struct DockerfileArgs {
+    /// Build the project's Dockerfile, or this file in the project, and upload the image [default: only if no command is
+    /// given or inferred]
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = DOCKERFILE, conflicts_with = "image")]
+    dockerfile: Option<PathBuf>,
+    /// Upload the project's files even if it has a Dockerfile
+    #[arg(long, conflicts_with = "dockerfile")]
+    no_dockerfile: bool,
+}
+
+/// The key `dockerfile` of a project file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(
+    untagged,
+    expecting = "expected true, false, a file's name, or a table with `file`, `target` and `args`"
+)]
+pub(super) enum Setting {
+    Enabled(bool),
+    File(PathBuf),
+    Table(Recipe),
+}
+
+/// The options of `docker build`.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Recipe {
+    file: PathBuf,
+    target: Option<String>,
+    args: BTreeMap<String, String>,
+}
+
+impl Default for Recipe {
+    fn default() -> Self {
+        Self {
+            file: DOCKERFILE.into(),
+            target: None,
+            args: BTreeMap::new(),
+        }
+    }
+}
+
+/// A deployment from a Dockerfile.
+pub(super) struct Plan {
+    recipe: Recipe,
+    root: PathBuf,
+    drafts: Vec<Draft>,
+    /// Whether the user has not asked for it, and the project could also run from a code bundle.
+    is_optional: bool,
+}
+
+/// The recipe that the user has asked for. `Some(None)` is a request not to use a Dockerfile.
+fn requested(args: &DeployArgs, project: &Project) -> Option<Option<Recipe>> {
+    let of_file = |file: &Path, recipe: Recipe| Recipe {
+        file: file.to_owned(),
+        ..recipe
+    };
+    let setting = project.settings.dockerfile.clone().map(|setting| match setting {
+        Setting::Enabled(is_enabled) => is_enabled.then(Recipe::default),
+        Setting::File(file) => Some(of_file(&file, Recipe::default())),
+        Setting::Table(recipe) => Some(recipe),
+    });
+    match &args.dockerfile.dockerfile {
+        Some(file) => Some(Some(of_file(file, setting.flatten().unwrap_or_default()))),
+        None if args.dockerfile.no_dockerfile || args.spec.image.is_some() => Some(None),
+        None => setting,
+    }
+}
+
+/// The project's agents, with a placeholder for an image that the user has not named, and without an inferred command.
+fn drafts(args: &DeployArgs, project: &Project) -> Result<Vec<Draft>, CliError> {
+    let mut project = project.clone();
+    project.spec.entry("image").or_insert(UPLOAD_REGISTRY.into());
+    project.spec.entry("command").or_insert("".into());
+    let sources = Sources {
+        location: &project.location,
+        dir: &project.location.root,
+        listing: &Listing::default(),
+    };
+    let overrides = Overrides {
+        name: args.name.as_ref(),
+        port: args.port,
+        flags: &args.spec,
+    };
+    specs::drafts(&project, &sources, None, &overrides)
+}
+
+/// Whether each agent has a command that does not come from the image.
+fn runs_from_bundle(project: &Project, drafts: &[Draft]) -> bool {
+    let infer = || {
+        let (location, dir) = (&project.location, &project.code_dir()?);
+        let listing = &project.code(dir)?;
+        let sources = Sources {
+            location,
+            dir,
+            listing,
+        };
+        sources.program()
+    };
+    drafts.iter().all(|draft| !draft.spec.command.is_empty()) || infer().is_ok()
+}
+
+impl Plan {
+    /// Decides from the files and the options alone. It is `None` if no Dockerfile may be used.
+    fn of(args: &DeployArgs, project: &Project) -> Result<Option<Self>, CliError> {
+        let root = project.location.root.clone();
+        let has_default = project.location.script.is_none() && root.join(DOCKERFILE).is_file();
+        let (recipe, is_requested) = match requested(args, project) {
+            Some(Some(recipe)) => (recipe, true),
+            None if has_default => (Recipe::default(), false),
+            _ => return Ok(None),
+        };
+        if !root.join(&recipe.file).is_file() {
+            return Err(CliError::usage(
+                format!("{} has no file {}", root.display(), recipe.file.display()),
+                "name the Dockerfile relative to the project's directory, as in --dockerfile=docker/Dockerfile",
+            ));
+        }
+        let drafts = drafts(args, project)?;
+        let names_image = |draft: &Draft| draft.spec.image.as_deref() != Some(UPLOAD_REGISTRY);
+        match (drafts.iter().any(names_image), is_requested) {
+            (true, true) => Err(CliError::usage(
+                "the project has both an `image` and a Dockerfile to build",
+                "remove `image`, or pass --no-dockerfile",
+            )),
+            (true, false) => Ok(None),
+            (false, _) => Ok(Some(Self {
+                is_optional: !is_requested && runs_from_bundle(project, &drafts),
+                recipe,
+                root,
+                drafts,
+            })),
+        }
+    }
+
+    /// The plan for a project that is to be deployed from its Dockerfile.
+    pub(super) async fn choose(
+        deployment: &Deployment<'_>,
+        project: &Project,
+    ) -> Result<Option<Self>, CliError> {
+        let Some(plan) = Self::of(deployment.args, project)? else {
+            return Ok(None);
+        };
+        if !plan.is_optional {
+            return Ok(Some(plan));
+        }
+        for draft in &plan.drafts {
+            match deployment.context.client.agent(&draft.spec.name).await {
+                Ok(agent) if agent.spec.image_upload.is_some() => return Ok(Some(plan)),
+                // A dry run of a code bundle needs no cluster.
+                Err(error) if error.code() != Some("not_found") && !deployment.args.dry_run => {
+                    return Err(error.into());
+                }
+                _ => {}
+            }
+        }
+        eprintln!("the project has a command, so its Dockerfile is not used; pass --dockerfile to build it");
+        Ok(None)
+    }
+
+    pub(super) async fn deploy(
+        mut self,
+        deployment: &Deployment<'_>,
+        began: Instant,
+    ) -> Result<(), CliError> {
+        let (client, is_dry_run) = (&deployment.context.client, deployment.args.dry_run);
+        if !is_dry_run {
+            check_policy(client).await?;
+        }
+        let scratch = Scratch::new()?;
+        let image = Arc::new(build::run(&self.recipe, &self.root, &scratch).await?);
+        let config = ImageConfig::of(&image)?;
+        for draft in &mut self.drafts {
+            config.complete(draft)?;
+            for (field, value) in &draft.inferred {
+                eprintln!("inferred {field}: {}", escaped(value));
+            }
+        }
+        config.mention_volumes();
+        if is_dry_run {
+            let size = bytes(image.layers.iter().map(|layer| layer.bytes).sum());
+            return self.drafts.iter().try_for_each(|Draft { spec, .. }| {
+                let (name, layers) = (&spec.name, image.layers.len());
+                let text =
+                    format!("agent {name} would be deployed with an image of {layers} layer(s) ({size})");
+                let data = json!({"name": name, "dry_run": true, "files": [], "spec": spec});
+                deployment.context.output.print_result(&text, &data)
+            });
+        }
+        let (upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
+        for mut draft in self.drafts {
+            draft.spec.image_digest = Some(upload.digest());
+            draft.spec.image_upload = Some(Box::new(upload.clone()));
+            deployment
+                .activate(&draft, std::mem::take(&mut sent), began)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// The managers check this too, but only after the build and the upload.
+async fn check_policy(client: &Client) -> Result<(), CliError> {
+    let policy = match client.image_policy().await {
+        Err(error) if error.status() == Some(404) => None,
+        found => found?.policy,
+    };
+    let flags = match policy {
+        Some(policy) if !policy.uploads.is_none() => return Ok(()),
+        Some(_) => "",
+        None => "--engine ENGINE --max COUNT ",
+    };
+    Err(CliError::local(
+        "the project is built from its Dockerfile, but the cluster does not allow uploaded images",
+        format!(
+            "an admin allows them with `quorate pool images {flags}--uploads as-image-user`; to upload the project's files \
+             instead, pass --no-dockerfile"
+        ),
+    ))
+}

@@ -1,0 +1,108 @@
+//! Supplies the files of uploaded images to pools, and removes the images that this cluster has brought and no longer uses.
+
+use std::{collections::BTreeSet, fmt, io, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{future::join_all, stream::BoxStream};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    control::StateHandle,
+    engine::{EngineAccess, ImageFile, PoolEngine, PoolError},
+    model::{Blob, BlobId, Engine, EngineState, Pool, PoolId, sha256_of},
+    state::State,
+};
+
+/// How often the pools are checked for one that was deleted or has changed its image.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// How often the engines are checked in any case. Generations leave the history without any change of a pool.
+const SWEEP: Duration = Duration::from_secs(600);
+
+type Read = dyn Fn(Vec<Blob>) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync;
+
+/// Streams the parts of a bundle. Nothing is read before the stream is polled.
+#[derive(Clone)]
+pub(crate) struct ReadBundle(pub Arc<Read>);
+
+impl fmt::Debug for ReadBundle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReadBundle")
+    }
+}
+
+impl ReadBundle {
+    /// The files of a pool's uploaded image, if the managers have all of them.
+    pub(super) fn files_of(&self, state: &State, pool: &Pool) -> Option<Vec<ImageFile>> {
+        let file = |id| {
+            let bundle = state.usable_bundle(id)?;
+            Some(ImageFile {
+                bytes: bundle.bytes,
+                content: (self.0)(bundle.parts.clone()),
+            })
+        };
+        state.uploaded_image(pool)?.ids().map(file).collect()
+    }
+}
+
+/// The SHA-256 in `sha256:HEX` or `name@sha256:HEX`.
+pub(super) fn digest_in(reference: &str) -> Option<BlobId> {
+    sha256_of(reference.rsplit('@').next()?)
+}
+
+pub(in crate::control) async fn run<R: StateHandle>(replica: R, access: EngineAccess) {
+    let pinned = |state: &State| -> BTreeSet<(PoolId, Option<String>)> {
+        state.pools().map(|pool| (pool.id, pool.digest.clone())).collect()
+    };
+    let (mut before, mut swept) = (pinned(&replica.state()), Instant::now());
+    loop {
+        sleep(PERIOD).await;
+        let now = pinned(&replica.state());
+        let is_released = before.difference(&now).any(|(_, digest)| digest.is_some());
+        before = now;
+        if !is_released && swept.elapsed() < SWEEP {
+            continue;
+        }
+        swept = Instant::now();
+        let mut engines: Vec<_> = replica.state().engines().cloned().collect();
+        engines.retain(|engine| engine.state == EngineState::Connected);
+        let results = join_all(engines.iter().map(|engine| sweep(&replica, &access, engine))).await;
+        for (engine, result) in engines.iter().zip(results) {
+            if let Err(error) = result {
+                tracing::warn!(engine = %engine.name, %error, "cannot remove unused images yet");
+            }
+        }
+    }
+}
+
+/// A deploy may need an image again just as it is removed. Its pool then brings it again.
+async fn sweep<R: StateHandle>(replica: &R, access: &EngineAccess, engine: &Engine) -> Result<(), PoolError> {
+    let cluster = replica.state().cluster_id().unwrap_or_default().to_owned();
+    let engine = PoolEngine::open(&access.to(engine)).await?.for_cluster(&cluster);
+    let marks = engine.marks().await?;
+    if marks.is_empty() {
+        return Ok(());
+    }
+    let state = replica.state();
+    let Ok(used) = spawn_blocking(move || used_digests(&state)).await else {
+        return Ok(());
+    };
+    for mark in marks.iter().filter(|mark| !used.contains(&mark.digest)) {
+        engine.remove_mark(mark).await?;
+    }
+    Ok(())
+}
+
+/// The images of all pools and all retained generations, so that a rollback does not depend on the registry.
+fn used_digests(state: &State) -> BTreeSet<BlobId> {
+    let specs = state.agents(None).flat_map(|agent| {
+        let past = agent.history.iter().map(|past| &past.spec);
+        past.chain([&agent.spec])
+    });
+    let of_specs = specs.filter_map(|spec| spec.image_digest.as_deref().or(spec.image.as_deref()));
+    let of_pools = state.pools().filter_map(|pool| pool.digest.as_deref());
+    of_specs.chain(of_pools).filter_map(digest_in).collect()
+}

@@ -1,0 +1,133 @@
+//! `quorate deploy` with a Dockerfile, from `docker build` to a URL.
+
+use std::fs;
+
+use quorate::{
+    dev::docker::docker,
+    model::{BundleId, digest},
+};
+use serde_json::{Value, json};
+
+use super::{Fixture, tags};
+use crate::support::ports::Ports;
+
+impl Fixture {
+    /// Waits until the agent `site` serves this page through the gateway.
+    async fn serves(&self, token: &str, page: &str) {
+        let url = format!("http://127.0.0.1:{}/site/", self.stage.cluster.gateway_port(0));
+        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let is_served = async || match http.get(&url).bearer_auth(token).send().await {
+            Ok(response) => response.text().await.is_ok_and(|text| text == page),
+            Err(_) => false,
+        };
+        self.stage.cluster.eventually(page, is_served).await;
+    }
+
+    async fn upload(&self, content: &[u8]) -> BundleId {
+        let (path, blob) = (
+            self.stage.cluster.dir.path().join("upload"),
+            digest::of(content).unwrap(),
+        );
+        fs::write(&path, content).unwrap();
+        self.stage
+            .client
+            .upload_bundle(&path, blob, |_| {})
+            .await
+            .unwrap();
+        BundleId(blob.id)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn a_dockerfile_is_deployed_without_a_registry() {
+    let (fixture, ports) = (Fixture::new().await, Ports::take(1));
+    let Fixture { stage, label, image } = &fixture;
+    let project = stage.cluster.bundle().join("site");
+    fs::create_dir(&project).unwrap();
+    fs::copy("/bin/busybox", project.join("busybox")).unwrap();
+    let write = |name: &str, text: &str| fs::write(project.join(name), text).unwrap();
+    // The command works only as root, and only in its directory.
+    let dockerfile = format!(
+        r#"FROM scratch
+LABEL {label}
+COPY busybox /bin/
+WORKDIR /app
+EXPOSE {}
+CMD ["busybox", "sh", "-c", "busybox cp page index.html && exec busybox httpd -f -p $PORT"]
+COPY page .
+"#,
+        ports.first
+    );
+    write("Dockerfile", &dockerfile);
+    write("page", "first");
+    let deploy = async || {
+        let mut command = stage.command("deploy site --expose http -o json");
+        let output = command.env("XDG_CACHE_HOME", stage.cluster.dir.path()).output();
+        let output = output.await.unwrap();
+        match serde_json::from_slice::<Value>(&output.stdout) {
+            Ok(result) if output.status.success() => Ok(result),
+            _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    };
+    let policy = format!("--engine local --max 3 --network host --label {label} --allow *");
+    stage.ok(&format!("pool images {policy}")).await;
+    assert!(deploy().await.unwrap_err().contains("--uploads"));
+    stage.ok("pool images --uploads as-image-user").await;
+
+    let token = stage.ok("token create caller --agent *").await.trim().to_owned();
+    assert!(deploy().await.unwrap()["uploaded_bytes"].as_u64() > Some(500_000));
+    fixture.serves(&token, "first").await;
+    let again = deploy().await.unwrap();
+    assert_eq!(
+        (&again["changed"], &again["uploaded_bytes"]),
+        (&json!(false), &json!(0))
+    );
+    let first = stage.client.agent("site").await.unwrap().spec;
+    let first = first.image_upload.as_ref().unwrap().config.to_string();
+
+    // The agent keeps its Dockerfile although the project now has a command.
+    write("main.py", "");
+    write("page", "second");
+    assert!(deploy().await.unwrap()["uploaded_bytes"].as_u64() < Some(10_000));
+    fixture.serves(&token, "second").await;
+
+    write("Dockerfile", &format!("{dockerfile}COPY absent /\n"));
+    let said = deploy().await.unwrap_err();
+    assert!(
+        said.contains("absent") && said.contains("`docker build` has failed"),
+        "{said}"
+    );
+
+    // This layer does not match the configuration, and asks for the name of another image.
+    let (agent, before) = (stage.running("site").await, tags(image));
+    let config = json!({"os": "linux", "RepoTags": [image], "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{first}")]}});
+    let config = fixture.upload(config.to_string().as_bytes()).await;
+    let mut spec = json!(agent.spec);
+    spec["image_upload"] = json!({"config": config, "layers": [fixture.upload(&[0; 1024]).await]});
+    spec["image_digest"] = json!(format!("sha256:{config}"));
+    let (code, said) = fixture.deploy(spec).await;
+    assert!(
+        code == Some(1) && said.contains("a layer may be damaged"),
+        "{said}"
+    );
+    assert_eq!(
+        stage.running("site").await.replicas[0].epoch,
+        agent.replicas[0].epoch
+    );
+    assert_eq!(tags(image), before);
+
+    // The engine no longer has the first image, so the rollback loads its layers from the managers.
+    let is_removed = async || docker(&["rmi", &first]).is_ok();
+    stage
+        .cluster
+        .eventually("the first image is unused", is_removed)
+        .await;
+    stage.ok("agent rollback site --to 1 --wait").await;
+    fixture.serves(&token, "first").await;
+
+    let is_clean = async || !tags("upload.invalid/image").contains(&first);
+    assert!(!is_clean().await);
+    stage.ok("agent rm site --yes").await;
+    stage.cluster.eventually("the image is removed", is_clean).await;
+}
