@@ -258,6 +258,7 @@ impl Call {
                 return Ok((StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, to)]).into_response());
             }
         }
+        let link = self.own_link(&request);
         let request = self.validate(request)?;
         let keyed = self.keyed_replica(&request);
         let uses_cookie = keyed.is_none() && self.expose.affinity == Some(ExposeAffinity::Cookie);
@@ -273,6 +274,15 @@ impl Call {
         let mut response = self
             .forward_with(request, pin.unwrap_or_default(), on_stop)
             .await?;
+        let by = response.extensions().get::<AnsweredBy>().copied();
+        let missed = link
+            .zip(by)
+            .filter(|_| response.status() == StatusCode::NOT_FOUND);
+        if let Some((link, by)) = missed
+            && let Some(redirect) = Box::pin(self.retry_link(link, by)).await
+        {
+            return Ok(redirect);
+        }
         if uses_cookie {
             affinity::remember(&mut response, cookie, &self.site);
         }

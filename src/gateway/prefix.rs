@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::{
     body::Body,
     extract::Request,
-    http::{HeaderValue, Method, StatusCode, header},
+    http::{HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
 use tokio::time::timeout;
@@ -34,11 +34,7 @@ pub(super) fn back_to_page(
     caller: &Caller,
     request: &Request,
 ) -> Option<Response> {
-    let page = request.headers().get(header::REFERER)?.to_str().ok()?;
-    let (name, _) = page
-        .strip_prefix(&site.origin())?
-        .strip_prefix('/')?
-        .split_once('/')?;
+    let (name, _) = page_of(site, request)?;
     let spec = &state.exposed_agent(name).filter(|_| site.has_prefix)?.spec;
     let expose = spec.expose.as_ref()?;
     if expose.protocol != ExposeProtocol::Http
@@ -47,7 +43,20 @@ pub(super) fn back_to_page(
     {
         return None;
     }
-    let to = HeaderValue::try_from(format!("/{name}{}", request.uri().path_and_query()?)).ok()?;
+    below(name, request.uri())
+}
+
+/// The agent's name and the rest of the URL of the page that made a request, if that is a page of this host.
+fn page_of<'a>(site: &Site, request: &'a Request) -> Option<(&'a str, &'a str)> {
+    let page = request.headers().get(header::REFERER)?.to_str().ok()?;
+    page.strip_prefix(&site.origin())?
+        .strip_prefix('/')?
+        .split_once('/')
+}
+
+/// A redirect to the same path and query below an agent's prefix.
+fn below(name: &str, uri: &Uri) -> Option<Response> {
+    let to = HeaderValue::try_from(format!("/{name}{}", uri.path_and_query()?)).ok()?;
     let headers = [
         (header::LOCATION, to),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -55,7 +64,39 @@ pub(super) fn back_to_page(
     Some((StatusCode::TEMPORARY_REDIRECT, headers).into_response())
 }
 
+/// A request from one of the agent's pages, whose first segment may have been meant as part of the agent's own path.
+#[derive(Debug)]
+pub(super) struct OwnLink {
+    uri: Uri,
+    /// Whether the agent's path of that page begins with the agent's name.
+    is_from_such_path: bool,
+}
+
 impl Call {
+    pub(super) fn own_link(&self, request: &Request) -> Option<OwnLink> {
+        let (name, page) = page_of(&self.site, request)?;
+        let begins_with_name = |path: &str| path.split(['/', '?']).next() == Some(name);
+        let (_, path) = request.uri().path().strip_prefix('/')?.split_once('/')?;
+        // A path with the name twice may be the result of this redirect.
+        let may_lack_prefix = self.site.has_prefix
+            && self.site.agent.as_deref() == Some(name)
+            && self.expose.adds_prefix != Some(true)
+            && !begins_with_name(path);
+        may_lack_prefix.then(|| OwnLink {
+            uri: request.uri().clone(),
+            is_from_such_path: begins_with_name(page),
+        })
+    }
+
+    /// Redirects a link that got 404, if the agent has its whole path.
+    pub(super) async fn retry_link(&self, link: OwnLink, by: AnsweredBy) -> Option<Response> {
+        let name = self.agent.spec.name.as_str();
+        // An agent that answers unknown paths with its start page seems to have them all.
+        let exists = self.has_path(link.uri.path(), by).await?
+            && (link.is_from_such_path || !self.has_path(&format!("/{name}/no-such-path-7f3a"), by).await?);
+        below(name, &link.uri).filter(|_| exists)
+    }
+
     /// Adds the prefix to a redirect that begins like it, if that beginning is part of the agent's own path.
     pub(super) async fn settle_redirect(
         &self,

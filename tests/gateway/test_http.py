@@ -71,6 +71,12 @@ class Http(GatewayTest):
         self.assertEqual(redirected("/start", "/admin/cart"), "/admin/cart")
         self.assertEqual(redirected("/admin/", "/admin/cart"), "/admin/cart")
         self.assertEqual(redirected("/admin/", "/admin/admin/login"), "/admin/admin/login")
+        page = {"Referer": f"{self.urls[0]}/admin/start"}
+        form = self.call("/admin/login?next=1", "POST", b"x", page)
+        self.assertEqual((form.status, form.headers["Location"]), (307, "/admin/admin/login?next=1"))
+        self.assertEqual([self.call(path, headers=page).status for path in ("/admin/cart", "/admin/missing")], [200, 404])
+        # The agent `web` answers every other path.
+        self.assertEqual(self.call("/web/a?status=404", headers={"Referer": f"{self.urls[0]}/web/"}).status, 404)
         for adds_prefix, expected in ((True, "/admin/"), (False, "/admin/admin/")):
             self.deploy_echo("admin", expose={"adds_prefix": adds_prefix}, **spec)
             self.assertEqual(redirected("/start", "/admin/"), expected)

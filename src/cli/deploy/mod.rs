@@ -7,6 +7,7 @@
 
 mod changes;
 mod commands;
+mod dockerfile;
 mod files;
 mod git;
 mod infer;
@@ -86,6 +87,8 @@ pub struct DeployArgs {
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
+    dockerfile: dockerfile::DockerfileArgs,
+    #[command(flatten)]
     spec: SpecArgs,
 }
 
@@ -131,6 +134,10 @@ impl Deployment<'_> {
 
     async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
         changes::save::check(self.args, &project)?;
+        if let Some(plan) = dockerfile::Plan::choose(self, &project).await? {
+            Box::pin(plan.deploy(self, began)).await?;
+            return changes::save::offer(self.args, &project);
+        }
         let (dir, listing, source) = list_project(project.clone()).await?;
         let sources = Sources {
             location: &project.location,
@@ -146,7 +153,8 @@ impl Deployment<'_> {
                 .try_for_each(|(draft, _)| self.describe(draft, &code));
         }
         let mut uploaded_bytes = 0;
-        if self.review(&plan).await?
+        let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
+        if self.review(&drafts, plan.defined).await?
             && let Some((job, dependencies)) = &plan.release
         {
             uploaded_bytes = self.upload(&code.archive, dependencies.as_ref()).await?;
@@ -156,7 +164,7 @@ impl Deployment<'_> {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let hint = notices::exposure_hint(draft);
             let rolled_out = self
-                .roll_out(draft, &sources, std::mem::take(&mut uploaded_bytes), began)
+                .roll_out(draft, Some(&sources), std::mem::take(&mut uploaded_bytes), began)
                 .await;
             // Also after a failure: an MCP server exits at once without its bridge.
             hint.iter().for_each(|hint| eprintln!("{hint}"));
@@ -233,10 +241,11 @@ impl Deployment<'_> {
         Ok(bytes + submit::upload(client, "code", code).await?)
     }
 
+    /// Submits a spec whose bundles are uploaded, waits for the agent, and prints the result.
     async fn roll_out(
         &self,
         draft: &Draft,
-        sources: &Sources<'_>,
+        sources: Option<&Sources<'_>>,
         uploaded_bytes: u64,
         began: Instant,
     ) -> Result<(), CliError> {
@@ -257,7 +266,7 @@ impl Deployment<'_> {
             uploaded_bytes,
             changed: change.changed,
         };
-        if let Some(url) = deployed.url.as_ref().filter(|_| deployed.changed) {
+        if let Some((url, sources)) = deployed.url.as_ref().zip(sources).filter(|_| deployed.changed) {
             notices::about_allowed_hosts(sources, url);
         }
         let result = match (deployed.changed, self.args.no_wait) {

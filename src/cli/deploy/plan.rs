@@ -15,7 +15,7 @@ pub(super) struct Plan {
     pub agents: Vec<(Draft, Option<Archive>)>,
     pub release: Option<(AgentSpec, Option<Archive>)>,
     /// The number of agents that the project file defines. The others are further processes of the `Procfile`.
-    defined: usize,
+    pub defined: usize,
 }
 
 impl Plan {
@@ -88,16 +88,18 @@ impl Deployment<'_> {
     }
 
     /// Prints what changes, and asks a terminal if that may be a mistake. Returns whether any agent gets a new process.
-    pub(super) async fn review(&self, plan: &Plan) -> Result<bool, CliError> {
+    /// The first `defined` agents are named by the project, and the others follow from its `Procfile`.
+    pub(super) async fn review(&self, drafts: &[&Draft], defined: usize) -> Result<bool, CliError> {
         let (mut starts_anew, mut needs_consent) = (false, false);
-        for (at, (draft, _)) in plan.agents.iter().enumerate() {
+        for (at, draft) in drafts.iter().enumerate() {
             let name = &draft.spec.name;
             let Some(agent) = find(&self.context.client, name).await? else {
                 starts_anew = true;
                 continue;
             };
-            let is_defined = at < plan.defined;
-            if agent.spec.bundles.is_none() && (draft.has_inferred_name() || !is_defined) {
+            let is_defined = at < defined;
+            let is_from_project = agent.spec.bundles.is_some() || agent.spec.image_upload.is_some();
+            if !is_from_project && (draft.has_inferred_name() || !is_defined) {
                 return Err(CliError::usage(
                     format!("agent {name} already exists, and was not deployed from a project"),
                     match is_defined {

@@ -19,9 +19,10 @@ use crate::{
 pub(super) const PROJECT_FILE: &str = "quorate.toml";
 
 /// The keys of a project file that are not fields of a spec.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 8] = [
     "agents",
     "build",
+    "dockerfile",
     "include",
     "processes",
     "python",
@@ -46,6 +47,7 @@ pub(super) struct Settings {
     /// The specs of several agents that share the code.
     pub agents: Option<Vec<Map<String, Value>>>,
     pub build: Option<Build>,
+    pub dockerfile: Option<super::dockerfile::Setting>,
     pub include: Vec<String>,
     /// The Python version to install dependencies for.
     pub python: Option<String>,

@@ -76,6 +76,7 @@ pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, 
         let spec = successor(draft, &agent);
         let mut wanted = json!(spec);
         restore(&json!(agent.spec), &sent["spec"], &mut wanted, StandIns::Literal);
+        crate::cli::agents::digest::resolve(client, name, &sent["spec"], &mut wanted).await?;
         let (changed, mut revision) = (wanted != sent["spec"], agent.version);
         if changed {
             let (update, condition) = (AgentAction::UpdateJson(&wanted), Condition::Version(revision));

@@ -162,6 +162,9 @@ impl Setup {
         facilities
             .bundles
             .configure(spec, &home, files.owner, &mut launch)?;
+        if let Some(dir) = facilities.inherited.dir_of_default_command(spec) {
+            launch.dir = dir;
+        }
         if let Some(account) = files.owner {
             launch.options.groups = facilities.groups.of(account, !record.gpus.is_empty());
         }

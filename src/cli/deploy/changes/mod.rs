@@ -35,6 +35,7 @@ fn comparable(spec: &AgentSpec) -> Value {
     let words = [&spec.command].into_iter().chain(&spec.args).map(String::as_str);
     whole["command"] = json!(shlex::try_join(words).unwrap_or_default());
     (whole["args"], whole["bundles"]) = (Value::Null, Value::Null);
+    (whole["image_digest"], whole["image_upload"]) = (Value::Null, Value::Null);
     whole["labels"][SOURCE_LABEL] = Value::Null;
     whole
 }
@@ -68,7 +69,12 @@ impl Changes {
             let is_port = |field: &str| matches!(field, "ports" | "health" | "env.PORT");
             changes.removed.retain(|field| !is_port(field));
         }
-        let code = |spec: &AgentSpec| spec.bundles.as_ref().map(|bundles| bundles.code);
+        let code = |spec: &AgentSpec| {
+            (
+                spec.bundles.as_ref().map(|bundles| bundles.code),
+                spec.image_upload.is_some(),
+            )
+        };
         let source = old.labels.get(SOURCE_LABEL);
         let is_other = source != new.labels.get(SOURCE_LABEL) && code(old) != code(new);
         changes.other_source = source.filter(|_| is_other).map(str::to_owned);
