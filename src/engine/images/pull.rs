@@ -129,7 +129,7 @@ impl PoolEngine {
     /// [`PoolError`].
     pub async fn digest(&self, image: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
         let local = self.local_digest(image).await?;
-        let is_built_here = local.as_ref().is_some_and(|local| !local.contains('@'));
+        let is_built_here = self.is_built_here(image, local.as_deref(), login).await?;
         let wanted = match image.split_once('@') {
             _ if is_built_here => None,
             Some((_, digest)) => local.is_none().then(|| digest.to_owned()),
@@ -160,8 +160,11 @@ impl PoolEngine {
         previous: Option<&str>,
     ) -> Result<Option<String>, PoolError> {
         let local = self.local_digest(image).await?;
-        if local.as_deref().and_then(sha256_of).is_some() {
-            return Ok(local);
+        if self.is_built_here(image, local.as_deref(), login).await? {
+            return Ok(local
+                .as_deref()
+                .and_then(|local| local.rsplit('@').next())
+                .map(str::to_owned));
         }
         if let Some(digest) = self.ask_registry(image, login, RESOLVE).await {
             return Ok(Some(digest));
@@ -181,6 +184,22 @@ impl PoolEngine {
             }
         }
         Ok(Some(local.to_owned()))
+    }
+
+    /// Whether the engine's image with the digest `local` came from no registry.
+    ///
+    /// The containerd image store gives every image a digest, which is also its id. Only the registry can tell there.
+    async fn is_built_here(
+        &self,
+        image: &str,
+        local: Option<&str>,
+        login: Option<&RegistryLogin>,
+    ) -> Result<bool, PoolError> {
+        let Some((pinned, (_, digest))) = local.zip(local.and_then(|local| local.split_once('@'))) else {
+            return Ok(local.is_some());
+        };
+        let id = self.find(image).await?.and_then(|found| found.id);
+        Ok(id.as_deref() == Some(digest) && self.ask_registry(pinned, login, RESOLVE).await.is_none())
     }
 
     /// Makes sure that the engine has a pinned image, and returns a reference to it.

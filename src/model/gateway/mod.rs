@@ -161,6 +161,18 @@ fn is_header_name(name: &str) -> bool {
 }
 
 impl AgentSpec {
+    /// The spec without a signature that runners of version 0.2 could not decode. Only the gateway verifies signatures.
+    #[cfg(feature = "program")]
+    pub(crate) fn for_runner(mut self: Arc<Self>) -> Arc<Self> {
+        let signature = self.expose.as_ref().and_then(|expose| expose.signature.as_ref());
+        if signature.is_some_and(WebhookSignature::needs_v3)
+            && let Some(expose) = &mut Arc::make_mut(&mut self).expose
+        {
+            expose.signature = None;
+        }
+        self
+    }
+
     /// The protocol with which the agent is exposed, if it is.
     pub fn exposed_as(&self) -> Option<ExposeProtocol> {
         self.expose.as_ref().map(|expose| expose.protocol)
@@ -349,109 +361,4 @@ impl GatewayAddress {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn spec(more: &Value) -> AgentSpec {
-        let mut spec = json!({"name": "web", "command": "serve"});
-        spec.as_object_mut()
-            .unwrap()
-            .extend(more.as_object().unwrap().clone());
-        serde_json::from_value(spec).unwrap()
-    }
-
-    #[test]
-    fn fields_that_do_not_fit_the_protocol_are_rejected() {
-        let signed = json!({"secret": "key", "header": "X-Signature"});
-        for valid in [
-            json!({"expose": {}}),
-            json!({"expose": {"protocol": "mcp-stdio", "origins": ["https://a.example:8443", "*"]}}),
-            json!({"kind": "job", "expose": {"protocol": "webhook", "signature": signed}}),
-        ] {
-            assert_eq!(spec(&valid).check(), Ok(()), "{valid}");
-        }
-        for (invalid, named) in [
-            (json!({"kind": "job", "expose": {}}), "a job"),
-            (
-                json!({"expose": {"origins": ["https://a.example/"]}}),
-                "expose.origins",
-            ),
-            (json!({"expose": {"origins": ["null"]}}), "expose.origins"),
-            (json!({"expose": {"signature": signed}}), "expose.signature"),
-            (
-                json!({"expose": {"protocol": "mcp", "affinity": "cookie"}}),
-                "expose.affinity",
-            ),
-            (json!({"expose": {"raw_body": true}}), "expose.raw_body"),
-            (
-                json!({"expose": {"protocol": "webhook", "signature": {"secret": "key", "scheme": "meta"}}}),
-                "verify_token",
-            ),
-            (
-                json!({"expose": {"protocol": "webhook", "id_header": "a b"}}),
-                "header name",
-            ),
-            (
-                json!({"ports": [80], "expose": {"protocol": "mcp-stdio"}}),
-                "ports",
-            ),
-            (
-                json!({"checkpoint": {"signal": "USR1"}, "expose": {"protocol": "mcp-stdio"}}),
-                "signals",
-            ),
-        ] {
-            let error = spec(&invalid).check().unwrap_err().to_string();
-            assert!(error.contains(named), "{invalid}: {error}");
-        }
-    }
-
-    #[test]
-    fn new_fields_and_schemes_need_cluster_version_3() {
-        let signed =
-            |scheme| json!({"protocol": "webhook", "signature": {"secret": "key", "scheme": scheme}});
-        let fields = [
-            json!({"affinity": "cookie"}),
-            json!({"adds_prefix": false}),
-            json!({"protocol": "webhook", "raw_body": true}),
-        ];
-        for expose in fields
-            .into_iter()
-            .chain(["slack", "twilio", "telegram", "meta"].map(signed))
-        {
-            assert_eq!(spec(&json!({"expose": expose})).since(), 3, "{expose}");
-        }
-        assert_eq!(spec(&json!({"expose": signed("stripe")})).since(), 2);
-    }
-
-    #[test]
-    fn only_a_change_of_what_the_process_serves_restarts_it() {
-        let web = spec(&json!({"expose": {}}));
-        assert!(web.runs_as(&spec(&json!({"expose": {"protocol": "a2a", "auth": "none"}}))));
-        assert!(!web.runs_as(&spec(&json!({}))));
-        assert!(!web.runs_as(&spec(&json!({"expose": {"protocol": "mcp-stdio"}}))));
-        assert!(!web.runs_as(&spec(&json!({"expose": {"protocol": "webhook"}}))));
-    }
-
-    #[test]
-    fn an_agent_has_a_url_by_path_and_one_by_host() {
-        let (name, mcp) = ("tools".parse().unwrap(), ExposeProtocol::Mcp);
-        for (authority, by_host) in [
-            ("gw.example", "https://tools.apps.example/mcp"),
-            ("[::1]", "https://tools.apps.example/mcp"),
-            ("[::1]:8443", "https://tools.apps.example:8443/mcp"),
-        ] {
-            let address = GatewayAddress {
-                secure: true,
-                authority: authority.into(),
-                domain: Some("apps.example".into()),
-            };
-            assert_eq!(
-                address.agent_url(&name, mcp),
-                format!("https://{authority}/tools/mcp")
-            );
-            assert_eq!(address.host_url(&name, mcp).unwrap(), by_host);
-        }
-    }
-}
+mod tests;

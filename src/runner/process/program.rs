@@ -63,7 +63,10 @@ impl Inherited {
     /// The image's `WORKDIR`, if a spec runs the image's default command. That command was written for it, and not for a bundle.
     pub(in crate::runner) fn dir_of_default_command(&self, spec: &AgentSpec) -> Option<PathBuf> {
         let is_default = spec.command.is_empty() && spec.args.is_empty() && spec.working_dir.is_none();
-        self.dir.clone().filter(|_| is_default)
+        // A generation from before version 0.3 has no digest, and keeps running in its bundle.
+        self.dir
+            .clone()
+            .filter(|_| is_default && spec.image_digest.is_some())
     }
 
     /// How a command runs in the container, outside any agent. The program is still to be named.

@@ -109,7 +109,7 @@ impl Lists {
         for one in list {
             let key @ (agent, generation) = (one.replica.agent, one.generation);
             let send = || {
-                let spec = state.agent(agent)?.spec_of(generation)?.clone();
+                let spec = state.agent(agent)?.spec_of(generation)?.clone().for_runner();
                 let inputs = spec.inputs().map(|(key, _)| key).collect();
                 frames.push_back(FromManager::Spec {
                     agent,

@@ -67,7 +67,11 @@ impl State {
             return Err(Rejection::Busy(why));
         }
         let users = &self.index.image_users;
-        if users.len() >= MAX_IMAGES && !users.contains_key(image) {
+        let earlier = self
+            .find_agent(&spec.name)
+            .and_then(|known| users.get(&known.spec.image_key()?));
+        let frees_one = self.is_v3() && earlier.is_some_and(|agents| agents.len() == 1);
+        if users.len() >= MAX_IMAGES && !users.contains_key(image) && !frees_one {
             return Err(Rejection::Quota(format!(
                 "the cluster has reached its limit of {MAX_IMAGES} different images: remove the agents of one first"
             )));
@@ -153,7 +157,13 @@ impl State {
             return 0;
         }
         let taken: usize = self.image_pools().map(|pool| pool.staying().count()).sum();
-        pool.room().min((pool.spec.max as usize).saturating_sub(taken))
+        // One more lets a rollout leave an image that no spec names any more.
+        let is_superseded = |other: &Arc<Pool>| {
+            other.staying().next().is_some() && !self.index.image_users.contains_key(&other.spec.image_key())
+        };
+        let surge = usize::from(self.is_v3() && self.image_pools().any(is_superseded));
+        pool.room()
+            .min((pool.spec.max as usize + surge).saturating_sub(taken))
     }
 
     /// Why the agents of an image have no further container yet. It is `None` if the pool could simply add one.

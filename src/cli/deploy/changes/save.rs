@@ -120,7 +120,7 @@ pub(in crate::cli::deploy) fn check(args: &DeployArgs, project: &Project) -> Res
 
 /// Saves the flags with `--save`, and otherwise offers that on a terminal.
 pub(in crate::cli::deploy) fn offer(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
-    let asks = can_ask() && !args.confirm.yes && !args.watch;
+    let asks = can_ask() && !args.confirm.yes && !args.watch && !args.dry_run;
     if !can_save(project) || !(args.save || asks) {
         return Ok(());
     }

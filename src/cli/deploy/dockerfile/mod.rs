@@ -186,11 +186,11 @@ impl Plan {
             return Ok(None);
         };
         if !plan.is_optional {
-            return Ok(Some(plan));
+            return plan.checked(project);
         }
         for draft in &plan.drafts {
             match deployment.context.client.agent(&draft.spec.name).await {
-                Ok(agent) if agent.spec.image_upload.is_some() => return Ok(Some(plan)),
+                Ok(agent) if agent.spec.image_upload.is_some() => return plan.checked(project),
                 // A dry run of a code bundle needs no cluster.
                 Err(error) if error.code() != Some("not_found") && !deployment.args.dry_run => {
                     return Err(error.into());
@@ -200,6 +200,25 @@ impl Plan {
         }
         eprintln!("the project has a command, so its Dockerfile is not used; pass --dockerfile to build it");
         Ok(None)
+    }
+
+    /// Refuses or names what only a deployment of files would run.
+    fn checked(self, project: &Project) -> Result<Option<Self>, CliError> {
+        if project
+            .settings
+            .release
+            .as_ref()
+            .is_some_and(|line| !line.is_empty())
+        {
+            return Err(CliError::usage(
+                "a `release` command cannot run with a Dockerfile",
+                "run it from the image's entry point and remove `release`, or pass --no-dockerfile",
+            ));
+        }
+        if self.root.join("Procfile").is_file() {
+            eprintln!("the Dockerfile is built, so the Procfile is not read; pass --no-dockerfile to use it");
+        }
+        Ok(Some(self))
     }
 
     pub(super) async fn deploy(
