@@ -339,10 +339,7 @@ fn each_digest_of_a_tag_has_its_own_pool_and_containers() {
     bench.apply(policy("app:*", 8)).unwrap();
     assert_eq!(pool(&bench).outdated().count(), 0);
     assert_eq!([2, 3, 1].map(|agent| bench.place(agent, 1)), [false, false, true]);
-
-    let mut bench = with_engine(2);
-    bench.apply(policy("app:1", 9)).unwrap();
-    pinned(&mut bench, 1, 1).unwrap_err();
+    assert_eq!(bench.state.agent(AgentId(1)).unwrap().spec.since(), 3);
 }
 
 #[test]
@@ -361,7 +358,7 @@ fn an_uploaded_image_needs_the_policy_and_pins_its_bundles() {
         policy: serde_json::from_value(allow).unwrap(),
         condition: Precondition::Any,
     });
-    with_engine(2).apply(allow.clone()).unwrap_err();
+    assert_eq!(allow.since(), 3);
     let mut bench = with_engine(3);
     bench.apply(policy("*", 1)).unwrap();
     assert!(
@@ -409,4 +406,26 @@ fn an_agent_that_exceeds_the_limits_of_the_policy_is_told_so() {
         why.contains("`a1` needs more") && why.contains("500m CPU"),
         "{why}"
     );
+}
+
+#[test]
+fn a_rollout_to_another_image_may_exceed_the_maximum_by_one() {
+    let mut bench = with_engine(3);
+    bench.apply(policy("app:*", 1)).unwrap();
+    deploy(&mut bench, 1, "app:1").unwrap();
+    bench.apply(create(POOL, "app:1")).unwrap();
+    bench.apply(grow(1)).unwrap();
+    join(&mut bench, 1);
+    let mut spec = (*bench.state.agent(AgentId(1)).unwrap().spec).clone();
+    spec.image = Some("app:2".into());
+    bench
+        .apply(Command::Agent(AgentCommand::Change {
+            id: AgentId(1),
+            change: AgentEdit::Update(spec.into()),
+            condition: Precondition::Any,
+        }))
+        .unwrap();
+    let next = PoolId(POOL.0 + 1);
+    bench.apply(create(next, "app:2")).unwrap();
+    assert_eq!(bench.state.pool_room(bench.state.pool(next).unwrap()), 1);
 }

@@ -33,7 +33,7 @@ fn minimal_spec() -> Value {
         "name": "a", "configs": [{"name": "a"}], "health": {"kind": "ready"}, "affinity": [{}],
         "update": {}, "checkpoint": {}, "allow": {}, "mailbox": {}, "keys": {}, "autoscale": {}, "retry": {},
         "bundles": {"code": "0".repeat(64)}, "schedule": {"cron": "* * * * *"},
-        "expose": {"signature": {"secret": "a"}},
+        "expose": {"signature": {"secret": "a"}}, "image_upload": {"config": "0".repeat(64), "layers": []},
     })
 }
 
