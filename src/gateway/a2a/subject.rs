@@ -63,7 +63,7 @@ pub(super) enum Operation {
     Card {
         is_rpc: bool,
     },
-    About(Subject, Probe),
+    About(Subject, Box<Probe>),
     Other,
 }
 
@@ -78,7 +78,7 @@ impl Operation {
             }
             None => of_rest(uri, body),
         };
-        about.map_or(Self::Other, |(subject, probe)| Self::About(subject, probe))
+        about.map_or(Self::Other, |(subject, probe)| Self::About(subject, probe.into()))
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
 
     fn about(path: &str, body: &Value) -> Option<(Subject, Probe)> {
         match Operation::of(&path.parse().unwrap(), &body.to_string()) {
-            Operation::About(subject, probe) => Some((subject, probe)),
+            Operation::About(subject, probe) => Some((subject, *probe)),
             _ => None,
         }
     }
