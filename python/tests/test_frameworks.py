@@ -107,7 +107,7 @@ class Frameworks(unittest.TestCase):
             (cluster.home / name / path).parent.mkdir(parents=True, exist_ok=True)
             (cluster.home / name / path).write_text(text)
         line = [cluster.program, "--dir", cluster.directory, "deploy", cluster.home / name, "--expose", protocol, "--public"]
-        done = subprocess.run(line, capture_output=True, text=True, timeout=5 * PATIENCE, check=False)
+        done = subprocess.run(list(map(str, line)), capture_output=True, text=True, timeout=5 * PATIENCE, check=False)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.addCleanup(cluster.client.remove, name)
         sites = [Site(url) for url in re.findall(r"http://\S+", done.stdout)]
