@@ -46,6 +46,13 @@ class Features(Protocol):
         """Checks that every manager has the results of `use`."""
 
 
+def contains(whole: object, part: object) -> bool:
+    """Whether a JSON value has all fields of another. The cluster adds defaults to a spec."""
+    if isinstance(whole, dict) and isinstance(part, dict):
+        return all(contains(whole.get(key), value) for key, value in part.items())
+    return whole == part
+
+
 def require_finalize_advice(uses: dict[str, Callable[[], object]]) -> None:
     for what, use in uses.items():
         try:
@@ -208,7 +215,7 @@ class Version3:
             )
             for name, fields in self.SLOW_WORK.items():
                 spec = self._cluster.get(f"agents/{name}", manager)["spec"]
-                require(all(spec.get(key) == value for key, value in fields.items()), f"manager {manager} has {spec}")
+                require(contains(spec, fields), f"manager {manager} has {spec}")
 
 
 # By cluster version. A new version needs an entry.
