@@ -10,6 +10,8 @@ agents:
     expose: { protocol: webhook }
   - name: site
     command: python3
+    # An agent has a user of its own, who cannot run a Python in the caller's home directory.
+    env: { PATH: "/usr/local/bin:/usr/bin:/bin" }
     args:
       - -c
       - |
