@@ -213,6 +213,8 @@ class Version3:
             require(
                 self._cluster.get("agents/checked", manager)["spec"]["health"]["kind"] == "tcp", f"manager {manager} lost a check"
             )
+            scopes = {one["name"]: one.get("scope") for one in self._cluster.get("tokens", manager)["items"]}
+            require(contains(scopes, {"europe": {"keys": ["agent:chatting@eu/*"]}}), f"manager {manager} has the tokens {scopes}")
             for name, fields in self.SLOW_WORK.items():
                 spec = self._cluster.get(f"agents/{name}", manager)["spec"]
                 require(contains(spec, fields), f"manager {manager} has {spec}")

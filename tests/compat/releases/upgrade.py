@@ -67,7 +67,8 @@ class Upgrade:
         seen["the secrets"] = [(one["name"], one["version"]) for one in self.cluster.items("secrets")]
         if "bundled" in self._agents:
             seen["the key cart@alice"] = self.cluster.get("agents/cart/state?key=alice")
-            seen["the caller tokens"] = [(one["id"], one["scope"]) for one in self.cluster.items("tokens") if one.get("scope")]
+            tokens = self.cluster.items("tokens")
+            seen["the caller token"] = [(one["id"], one["scope"]) for one in tokens if one["name"] == "for-callers"]
         seen["the waiting messages"] = {
             one["address"]: one["waiting"] for one in self.cluster.items("hub/mailboxes") if one["waiting"]
         }
