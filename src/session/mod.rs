@@ -136,6 +136,10 @@ pub struct SessionServer {
     peers: Peers,
 }
 
+// Released versions have these auto traits. Its fields are shared handles, which a caller's panic cannot leave half changed.
+impl std::panic::UnwindSafe for SessionServer {}
+impl std::panic::RefUnwindSafe for SessionServer {}
+
 impl std::fmt::Debug for SessionServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SessionServer").finish_non_exhaustive()
