@@ -77,7 +77,15 @@ async fn a_closed_connection_to_the_leader_starts_an_election_without_the_timeou
     }
     // The followers have had heartbeats by then, and so a connection that can close.
     tokio::time::sleep(SOME_HEARTBEATS).await;
-    managers.remove(leader(&managers)).stop(&net).await;
+    let old = managers.remove(leader(&managers));
+    let term = old.consensus.status().term;
+    old.stop(&net).await;
+    let has_begun = |manager: &Manager| manager.consensus.status().term > term;
+    eventually("an election has begun", || managers.iter().any(has_begun)).await;
+    // Any election can fail, by a split vote or a slow disk. The next one is up to the timeout.
+    for manager in &managers {
+        manager.running.core.raft.runtime_config().elect(true);
+    }
     let leads = |manager: &Manager| manager.consensus.watch_leadership().borrow().is_some();
     eventually("a follower is the leader", || managers.iter().any(leads)).await;
     managers[0].put("k", "v").await.unwrap();
