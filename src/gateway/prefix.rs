@@ -25,6 +25,9 @@ use crate::{http::proxy::AmbiguousRedirect, model::ExposeProtocol, state::State}
 /// The time limit for finding out whether an agent has a path.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A path that no agent is expected to have.
+const NO_SUCH_PATH: &str = "/no-such-path-7f3a";
+
 /// Redirects a request that no agent takes below the prefix of the page that made it, if the caller may call that page's agent.
 ///
 /// The result does not depend on the agent that the request itself names, and so reveals nothing about it.
@@ -93,7 +96,7 @@ impl Call {
         let name = self.agent.spec.name.as_str();
         // An agent that answers unknown paths with its start page seems to have them all.
         let exists = self.has_path(link.uri.path(), by).await?
-            && (link.is_from_such_path || !self.has_path(&format!("/{name}/no-such-path-7f3a"), by).await?);
+            && (link.is_from_such_path || !self.has_path(&format!("/{name}{NO_SUCH_PATH}"), by).await?);
         below(name, &link.uri).filter(|_| exists)
     }
 
@@ -118,24 +121,21 @@ impl Call {
         }
     }
 
-    /// Whether a process answers a path with anything but 404. The request has none of the caller's headers.
-    async fn has_path(&self, path: &str, AnsweredBy(ordinal, epoch): AnsweredBy) -> Option<bool> {
-        let (known, key) = (&self.gateway.paths, fingerprint(self.agent.id, epoch, path));
+    /// Whether a process has a path. Most frameworks answer `OPTIONS` without running the path's handler, which could use up a
+    /// one-time link. Some answer it with 404 or the same status for every path, and only those get a `HEAD` request.
+    async fn has_path(&self, path: &str, by: AnsweredBy) -> Option<bool> {
+        let (known, key) = (&self.gateway.paths, fingerprint(self.agent.id, by.1, path));
         if let Some(exists) = known.get(key) {
             return Some(exists);
         }
+        if self.probe(Method::OPTIONS, path, by).await? != StatusCode::NOT_FOUND
+            && self.probe(Method::OPTIONS, NO_SUCH_PATH, by).await? == StatusCode::NOT_FOUND
+        {
+            known.put(key, true);
+            return Some(true);
+        }
         for method in [Method::HEAD, Method::GET] {
-            let target = format!("/{}{path}", self.agent.spec.name);
-            let request = Request::builder().method(method).uri(target).body(Body::empty());
-            let mut request = self.validate(request.ok()?).ok()?;
-            if matches!(
-                self.expose.protocol,
-                ExposeProtocol::Mcp | ExposeProtocol::McpStdio | ExposeProtocol::A2a
-            ) {
-                request.make_local();
-            }
-            let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish);
-            match timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.status() {
+            match self.probe(method, path, by).await? {
                 StatusCode::NOT_IMPLEMENTED => {}
                 status if status.is_server_error() => break,
                 status => {
@@ -145,5 +145,25 @@ impl Call {
             }
         }
         None
+    }
+
+    /// The status of a request without any of the caller's headers.
+    async fn probe(
+        &self,
+        method: Method,
+        path: &str,
+        AnsweredBy(ordinal, epoch): AnsweredBy,
+    ) -> Option<StatusCode> {
+        let target = format!("/{}{path}", self.agent.spec.name);
+        let request = Request::builder().method(method).uri(target).body(Body::empty());
+        let mut request = self.validate(request.ok()?).ok()?;
+        if matches!(
+            self.expose.protocol,
+            ExposeProtocol::Mcp | ExposeProtocol::McpStdio | ExposeProtocol::A2a
+        ) {
+            request.make_local();
+        }
+        let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish);
+        Some(timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.status())
     }
 }

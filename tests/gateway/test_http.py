@@ -63,8 +63,10 @@ class Http(GatewayTest):
         def redirected(path, to):
             return self.call(f"/admin{path}?" + urlencode({"status": 302, "Location": to})).headers["Location"]
 
-        spec = {"env": {"PATHS": "/ /admin/ /admin/login /cart /start"}}
+        spec = {"env": {"PATHS": "/ /admin/ /admin/login /cart /start /admin/token", "ONCE": "/admin/token"}}
         self.deploy_echo("admin", **spec)
+        one_time_link = redirected("/start", "/admin/token")
+        self.assertEqual([self.call(one_time_link).status for _ in range(2)], [200, 404])
         self.assertEqual(redirected("/start", "/admin/login?next=1"), "/admin/admin/login?next=1")
         self.assertEqual(redirected("/admin/login", "/admin/"), "/admin/admin/")
         # These come from an agent that heeds `X-Forwarded-Prefix`.

@@ -40,6 +40,8 @@ class Handler(BaseHTTPRequestHandler):
         body = self.read_body()
         time.sleep(float(query.pop("sleep", 0)))
         is_missing = "PATHS" in os.environ and urlsplit(self.path).path not in os.environ["PATHS"].split()
+        if self.path == os.environ.get("ONCE") and self.command != "OPTIONS":
+            os.environ["PATHS"] = os.environ["PATHS"].replace(self.path, "")
         self.send_response(int(query.pop("status", 404 if is_missing else 200)))
         report = {
             "method": self.command,
