@@ -269,12 +269,21 @@ class Pip(Shape):
         self.assertIn(".python-version asks for Python 3.4", self.last.stderr)
         self.assertIn("Pipfile is not read", self.last.stderr)
 
+    def test_a_package_for_another_python(self) -> None:
+        self.public.files |= wheel("future", "1.0", "", "Requires-Python: >=3.99\n")
+        self.configure(f"index-url = {self.public.url}")
+        self.write({"requirements.txt": "future==1.0\n"})
+        self.refused(f"does not support Python {VERSION}", "--image")
+
     def test_requirements_without_uv(self) -> None:
         self.configure(f"index-url = {self.public.url}")
         self.write({"requirements.txt": "web\nold\n../words\n"})
         self.pip("-r", "requirements.txt")
         (self.dir / "bin/uv").unlink()
         self.compare({name: BUILT[name] for name in ("web", "old", "words")})
+        self.configure(f"extra-index-url = {self.private.url_with_login}")
+        self.write({"requirements.txt": "acme\n"})
+        self.refused("pip would ask PyPI", "install uv")
 
     def test_setup_py(self) -> None:
         self.configure(f"index-url = {self.public.url}")

@@ -115,9 +115,16 @@ impl UserSettings {
         own.default.is_none() && !self.uv.is_empty() && urls.any(is_unknown)
     }
 
-    /// Whether pip would ask several indexes for each package.
-    pub(super) fn has_extra_index(&self, own: &OwnIndexes) -> bool {
-        !own.extra.is_empty() || self.words("extra-index-url").next().is_some()
+    /// Whether pip would ask PyPI for every package, and so also for those of another index.
+    pub(super) fn mixes_pypi_with_others(&self, own: &OwnIndexes) -> bool {
+        let default = own.default.as_deref().or(self.words("index-url").next());
+        let extra = own
+            .extra
+            .iter()
+            .map(String::as_str)
+            .chain(self.words("extra-index-url"));
+        let are_pypi = Vec::from_iter(extra.map(is_pypi).chain([default.is_none_or(is_pypi)]));
+        are_pypi.contains(&true) && are_pypi.contains(&false)
     }
 
     pub(super) fn configure_uv(&self, own: &OwnIndexes, command: &mut Command) {

@@ -102,11 +102,6 @@ impl Installer<'_> {
                 "note: the index in pip's settings (pip.conf or PIP_INDEX_URL) is not used, because uv has indexes of its own"
             );
         }
-        if !has_uv && self.settings.has_extra_index(&project.indexes) {
-            eprintln!(
-                "note: pip asks every index for every package, also for private ones; install uv to avoid this"
-            );
-        }
         if !has_uv && self.tools.python != self.tools.matching {
             eprintln!(
                 "note: pip evaluates environment markers for the local Python, not for {}, so a conditional dependency may be \
@@ -258,6 +253,13 @@ impl Attempt<'_> {
                 self.alternatives()
             );
             InstallError::Build(CliError::local(what, next))
+        } else if output.contains("does not satisfy Python") {
+            let next = format!(
+                "a package does not support Python {}, which the agent's containers have: add a container with a version that it \
+                 names, or pass an image with one, such as `--image python:3.13-slim`",
+                target.python
+            );
+            InstallError::Other(CliError::local(what, next))
         } else if let Some(package) = without_wheel(&output).filter(|_| tool == "uv" || !self.builds) {
             InstallError::Other(CliError::local(
                 format!(

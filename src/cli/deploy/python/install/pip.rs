@@ -39,6 +39,12 @@ impl Attempt<'_> {
         if let Some(key) = UV_ONLY.iter().find(|key| project.uv.contains_key(**key)) {
             return Err(needs_uv(&format!("`tool.uv.{key}`")));
         }
+        if self.installer.settings.mixes_pypi_with_others(&project.indexes) {
+            return Err(CliError::local(
+                "the project uses an index beside PyPI, so pip would ask PyPI for its private packages too, and uv was not found on PATH",
+                tools::INSTALL_UV,
+            ));
+        }
         let python = tools.python.as_deref().unwrap_or(Path::new("python3"));
         let mut command = self.pip_install(python);
         let (mut lines, mut constraints) = (
