@@ -91,7 +91,7 @@ impl AgentView {
 
     /// Whether there is an environment to hide.
     pub fn has_environment(&self) -> bool {
-        !self.spec.env.is_empty()
+        !self.spec.env.is_empty() || has_driver_options(&self.spec)
     }
 }
 
@@ -198,12 +198,23 @@ pub struct GenerationView {
     pub spec: Arc<AgentSpec>,
 }
 
-/// Leaves of a spec's environment only the names: values may be secrets.
+fn has_driver_options(spec: &AgentSpec) -> bool {
+    let mut mounts = spec.container.iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| !mount.driver_opts.is_empty())
+}
+
+/// Hides the values of a spec's environment and of its volumes' options, which may be passwords.
 pub fn hide_environment(spec: &mut Arc<AgentSpec>) {
-    if !spec.env.is_empty() {
-        Arc::make_mut(spec)
-            .env
+    if !spec.env.is_empty() || has_driver_options(spec) {
+        let spec = Arc::make_mut(spec);
+        let mounts = spec
+            .container
+            .iter_mut()
+            .flat_map(|container| &mut container.mounts);
+        let options = mounts.flat_map(|mount| mount.driver_opts.values_mut());
+        spec.env
             .values_mut()
+            .chain(options)
             .for_each(|value| HIDDEN.clone_into(value));
     }
 }

@@ -4,6 +4,7 @@
 //! and its memory and disk use are bounded. Everything here blocks. This module does not choose which files are packed.
 
 mod image;
+mod overlay;
 mod pack;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-pub(crate) use self::image::SavedImage;
+pub(crate) use self::{image::SavedImage, overlay::Overlay};
 pub use self::{
     pack::{Attributes, Packer, compress},
     unpack::{Kind, unpack},

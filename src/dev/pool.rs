@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     client::{ClientError, Condition},
-    model::{ImagePolicy, Labels, PoolSpec, UploadPolicy, error_chain},
+    model::{Grant, ImagePolicy, Labels, PoolSpec, UploadPolicy, error_chain},
 };
 
 const IMAGE: &str = "quorate-dev-pool";
@@ -20,7 +20,7 @@ const IMAGE: &str = "quorate-dev-pool";
 /// The maximum number of containers for agents with an `image`.
 const MAX_IMAGE_CONTAINERS: u32 = 16;
 
-/// Allows all images and uploads, unless the cluster has a policy from an earlier start or cannot adopt containers.
+/// Allows all images, uploads and ordinary Compose files, unless the cluster has a policy from an earlier start or cannot adopt containers.
 pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
     let Ok(adoption) = dir.adoption() else {
         return Ok(());
@@ -43,6 +43,7 @@ pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
         if client.image_policy().await?.policy.is_none() {
             let with_uploads = ImagePolicy {
                 uploads: UploadPolicy::AsImageUser,
+                grants: [Grant::ImageUser, Grant::Publish].into(),
                 ..policy.clone()
             };
             match client.set_image_policy(&with_uploads, Condition::Any).await {

@@ -25,6 +25,7 @@ mod last_poll;
 mod networks;
 mod observed;
 mod pools;
+mod services;
 mod unsaved;
 mod watch;
 

@@ -24,6 +24,9 @@ use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, Volume}
 /// For a container to be made, started or removed, on a machine that is busy.
 const CHANGE: Duration = Duration::from_secs(60);
 
+const PORT_TAKEN: &str = "a published port is in use on the engine's machine: stop the program that has it, or publish another port";
+const NO_SUBNET: &str = "the engine has no free subnet for the project's network: run `docker network prune`, or extend its `default-address-pools`";
+
 /// Why a pool's container is not there, or still is. It may have been done all the same.
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
@@ -103,8 +106,23 @@ pub(super) async fn changed<T>(
     Ok(timeout(CHANGE, call).await.map_err(|_| CallError::TimedOut)??)
 }
 
-/// What it means that an engine has answered a container's making or its start with an error.
-fn of_making(error: CallError) -> PoolError {
+/// Explains an error from the creation or the start of a container.
+pub(super) fn of_making(error: CallError) -> PoolError {
+    if let CallError::Refused { words, .. } = &error {
+        let causes = [
+            ("port is already allocated", PORT_TAKEN),
+            ("address already in use", PORT_TAKEN),
+            ("non-overlapping IPv4 address pool", NO_SUBNET),
+            ("address pools have been fully subnetted", NO_SUBNET),
+            (
+                "no matching entries in",
+                "the image does not have the user or group in `user`",
+            ),
+        ];
+        if let Some((_, cause)) = causes.iter().find(|(theirs, _)| words.contains(theirs)) {
+            return PoolError::Engine((*cause).into());
+        }
+    }
     let answered = error.status().is_some();
     match PoolError::from(error) {
         PoolError::Engine(_) if answered => PoolError::Refused,
@@ -182,36 +200,64 @@ impl PoolEngine {
         login: Option<&RegistryLogin>,
         program: Option<&Program>,
     ) -> Result<(), PoolError> {
-        let (docker, name) = (&self.connection.docker, pool.member_name(number));
-        match self
-            .list(pool.id, Some(&name))
-            .await?
-            .pop()
-            .as_ref()
-            .map(|one| one.state.as_str())
-        {
-            Some("exited" | "dead") => return Err(PoolError::Ended),
-            Some("created") => {}
-            Some(_) => return Ok(()),
-            None => {
-                let image = self.provide(digest, login).await?;
-                let options = CreateContainerOptionsBuilder::new().name(&name).build();
-                match changed(docker.create_container(Some(options), body(pool, &image))).await {
-                    // The leader before is making it. The next look finds it, and only if it is the pool's.
-                    Err(error) if error.status() == Some(409) => return Ok(()),
-                    made => made.map_err(of_making)?,
-                };
-            }
+        let name = pool.member_name(number);
+        if !self.create(pool, &name, digest, login, None).await? {
+            return Ok(());
         }
-        if pool.spec.is_for_image() {
-            let program =
-                program.ok_or_else(|| PoolError::Engine("adoption is disabled on the leader".into()))?;
-            let image = self.provide(digest, login).await?;
-            let installed = holder::install(&self.connection, &name, &image, program).await;
-            installed.map_err(install_error)?;
+        self.install(pool, &name, digest, login, program).await?;
+        self.start(&name).await
+    }
+
+    /// Creates a container unless it exists. Returns whether it has yet to be started. `network` is that of its project.
+    pub(crate) async fn create(
+        &self,
+        pool: &Pool,
+        name: &str,
+        digest: &str,
+        login: Option<&RegistryLogin>,
+        network: Option<&str>,
+    ) -> Result<bool, PoolError> {
+        if let Some(found) = self.list(pool.id, Some(name)).await?.pop() {
+            return match found.state.as_str() {
+                "exited" | "dead" => Err(PoolError::Ended),
+                state => Ok(state == "created"),
+            };
         }
-        let started = changed(docker.start_container(&name, None::<StartContainerOptions>)).await;
-        started.map_err(of_making)
+        let mut body = body(pool, &self.provide(digest, login).await?);
+        self.configure(&mut body, pool, network).await?;
+        let options = CreateContainerOptionsBuilder::new().name(name).build();
+        match changed(self.connection.docker.create_container(Some(options), body)).await {
+            // The previous leader is creating it. The next attempt finds it, if it belongs to the pool.
+            Err(error) if error.status() == Some(409) => Ok(false),
+            made => made.map(|_| true).map_err(of_making),
+        }
+    }
+
+    /// Copies the program that keeps the container of an image pool running.
+    pub(crate) async fn install(
+        &self,
+        pool: &Pool,
+        name: &str,
+        digest: &str,
+        login: Option<&RegistryLogin>,
+        program: Option<&Program>,
+    ) -> Result<(), PoolError> {
+        if !pool.spec.is_for_image() {
+            return Ok(());
+        }
+        let program =
+            program.ok_or_else(|| PoolError::Engine("adoption is disabled on the leader".into()))?;
+        let (image, container) = (self.provide(digest, login).await?, pool.container.as_deref());
+        let installed = holder::install(&self.connection, name, &image, program, container).await;
+        installed.map_err(install_error)
+    }
+
+    pub(crate) async fn start(&self, name: &str) -> Result<(), PoolError> {
+        let started = self
+            .connection
+            .docker
+            .start_container(name, None::<StartContainerOptions>);
+        changed(started).await.map_err(of_making)
     }
 
     /// Removes those of a pool's containers whose names are `unwanted`, with the volumes that only they have.

@@ -39,3 +39,5 @@ pub use self::{
 mod pool_tests;
 #[cfg(test)]
 mod script_tests;
+#[cfg(test)]
+mod service_tests;

@@ -139,12 +139,11 @@ fn waiting_demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
         let containers = used
             .count()
             .max(is_worth_a_look(&supposed.state, pool, &like).into());
-        if let Some(reason) = supposed
-            .waiting
-            .as_ref()
-            .and_then(|one| words(state, one))
-            .filter(|_| containers > 0)
-        {
+        let reason = match pool.container {
+            Some(_) => Some("a replica of its agent needs a container".to_owned()),
+            None => supposed.waiting.as_ref().and_then(|one| words(state, one)),
+        };
+        if let Some(reason) = reason.filter(|_| containers > 0) {
             demands.insert(pool.id, Demand { containers, reason });
         }
     }
@@ -172,12 +171,35 @@ pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
             reason: format!("`{}` has an earlier spec", pool.member_name(number)),
         });
     }
+    if let Some(prepared) = state.prepared_member(pool) {
+        return port_handover(state, pool, prepared);
+    }
     if !state.may_replace(pool) {
         return None;
     }
     match next_to_replace(state, pool)? {
         Ok(number) => Some(PoolStep::Replace(number)),
         Err(why) => (why != pool.reason).then_some(PoolStep::Blocked(why)),
+    }
+}
+
+/// Retires the container that has the port of a prepared one, if it is to be vacated and its replica would fit in the new one.
+fn port_handover(state: &State, pool: &Pool, prepared: u64) -> Option<PoolStep> {
+    let (number, holder) = pool
+        .staying()
+        .find_map(|number| Some((number, state.pool_container(pool, number)?)))?;
+    if !pool.is_outdated(number) && holder.drain.is_none() && !state.is_idle(holder.id) {
+        return None;
+    }
+    let mut supposed = state.clone();
+    supposed.suppose_ready(pool, prepared, likeness(state, pool));
+    match immovable(&supposed, pool, number) {
+        Some(why) => (pool.successor.is_some() && why != pool.reason).then_some(PoolStep::Blocked(why)),
+        None => Some(PoolStep::Retire {
+            number,
+            idle: false,
+            reason: format!("`{}` has the published port of its replacement", holder.name),
+        }),
     }
 }
 

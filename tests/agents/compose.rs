@@ -22,7 +22,7 @@ services:
     user: app
     healthcheck:
       test: test -e $$HOME/ready
-    volumes: [./data:/data]
+    volumes: [./web.env:/web.env]
     deploy:
       resources: {limits: {memory: 64M}}
     x-quorate:
@@ -90,7 +90,7 @@ async fn a_compose_service_runs_in_its_image_and_follows_its_file() {
         .fails("agent deploy -f shop/compose.yaml", 2, "quorate apply")
         .await;
     stage
-        .fails("apply -f shop/compose.yaml", 2, "services.web.volumes")
+        .fails("apply -f shop/compose.yaml", 2, "--grant image-user")
         .await;
     stage.fails("agent get shop-web", 3, "shop-web").await;
     let first = "-f shop/compose.yaml --ignore-unsupported";

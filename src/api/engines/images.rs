@@ -1,4 +1,4 @@
-//! `/api/v1/image-policy`: which images agents may name, and where their containers are created.
+//! `/api/v1/image-policy` and `/api/v1/projects`: which images agents may name, and where their containers are created.
 
 use std::sync::Arc;
 
@@ -15,16 +15,16 @@ use crate::{
         openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
         request::freshness::READ,
     },
-    api_types::{Changed, ImagePolicyView},
+    api_types::{Changed, ImagePolicyView, ProjectList, ProjectMove},
     command::{Command, PoolCommand},
     http::{Problem, precondition},
-    model::ImagePolicy,
+    model::{ImagePolicy, Name},
     security::Action,
     state,
 };
 
 pub(in crate::api) fn routes(routes: Routes) -> Routes {
-    routes!(routes: get, set)
+    routes!(routes: get, set, projects, move_project)
 }
 
 fn policy_view(state: &state::State) -> ImagePolicyView {
@@ -77,6 +77,55 @@ pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Res
     let command = Command::Pool(PoolCommand::SetImagePolicy { policy, condition });
     let current = |state: &state::State| Some((state.image_settings().version, json!(policy_view(state))));
     let accepted = app.write(call.origin(&body)?, command, current).await?;
+    let revision = accepted.revision;
+    Ok(accepted.json(StatusCode::OK, &Changed { revision }))
+}
+
+/// List the engines of projects
+///
+/// The agents of a project that have host names or volumes run on one engine. A project with volumes stays listed after its
+/// agents are removed, so that it finds its data again.
+#[utoipa::path(get, path = "/api/v1/projects", tag = "pools",
+    operation_id = "projects.list",
+    params(Fresh, UnlessKnown),
+    responses(
+        (status = 200, body = ProjectList),
+        (status = 304, description = "The version matches `If-None-Match`"),
+    ))]
+pub(in crate::api) async fn projects(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+    let call = app.admit(request, Action::Read).await?;
+    let unless = precondition::for_read(call.headers())?;
+    let view = app.view(&call.params(READ)?).await?;
+    let homes = view.state.image_settings().projects.iter();
+    let projects = homes
+        .map(|(name, home)| (name.to_string(), home.clone()))
+        .collect();
+    Ok(view.object(&unless, view.state.revision(), &ProjectList { projects }))
+}
+
+/// Move a project to another engine
+///
+/// Its containers are replaced by containers on that engine. No volume is copied or deleted: the project uses the volumes that
+/// have its names there, and gets empty ones otherwise. A project that has no engine yet will start on this one.
+#[utoipa::path(put, path = "/api/v1/projects/{name}/engine", tag = "pools",
+    operation_id = "projects.move",
+    security(("token" = ["admin"])),
+    params(("name" = Name, Path, description = "The project's name"), Keyed),
+    request_body = ProjectMove,
+    responses(
+        (status = 200, body = Changed),
+        (status = 409, description = "`busy`: the engine is not in the image policy, or a project to forget is in use"),
+    ))]
+pub(in crate::api) async fn move_project(
+    State(app): State<App>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let mut call = app.admit(request, Action::Admin).await?;
+    call.params(&[])?;
+    let project = call.name_in("/api/v1/projects/")?;
+    let (ProjectMove { engine }, body) = call.json().await?;
+    let command = Command::Pool(PoolCommand::MoveProject { project, engine });
+    let accepted = app.write(call.origin(&body)?, command, |_| None).await?;
     let revision = accepted.revision;
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
 }

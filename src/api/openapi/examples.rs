@@ -47,6 +47,7 @@ fn example(id: &str) -> Option<Value> {
         "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
         "keys.put" => json!({"state": {"balance": 100}}),
         "image_policy.set" => json!({"engines": ["local"], "max": 20, "allow": ["python:*"]}),
+        "projects.move" => json!({"engine": "worker-2"}),
         "inboxes.ack" | "inboxes.extend" => json!({"numbers": [4711]}),
         "inboxes.nack" => {
             json!({"numbers": [4711], "delay_seconds": 10, "reason": "the database is unavailable"})

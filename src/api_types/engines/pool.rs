@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{ImagePolicy, Name, PoolId, PoolSpec, Revision, Timestamp};
+use crate::model::{ImagePolicy, Name, PoolId, PoolSpec, ProjectHome, Revision, Timestamp};
 
 /// The state of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -57,4 +57,21 @@ pub struct ImagePolicyView {
     pub version: Revision,
     /// The policy. It is null until an admin sets one, and no image is allowed until then.
     pub policy: Option<ImagePolicy>,
+}
+
+/// The projects that have containers or volumes on an engine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectList {
+    /// The engine of each project, by the project's name. There are at most 1,000.
+    pub projects: std::collections::BTreeMap<String, ProjectHome>,
+}
+
+/// A request to move a project.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProjectMove {
+    /// The project's new engine. With null, the cluster forgets the engine of a project that has no containers.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required = true)]
+    pub engine: Option<Name>,
 }

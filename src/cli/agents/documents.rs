@@ -157,13 +157,13 @@ impl Kind {
             (Self::Spec, "agents") | (Self::Service, COMPOSE_EXTENSION) => Self::Spec,
             (Self::Spec, "services") => Self::Services,
             (Self::Services, _) => Self::Service,
-            (Self::Service, "healthcheck") => Self::Part,
+            (Self::Service, "healthcheck" | "build") => Self::Part,
             (Self::Service, "command" | "entrypoint" | "environment" | "labels") | (Self::Part, "test") => {
                 Self::Strings
             }
             (Self::Spec, "health" | "configs" | "secrets") => Self::Part,
             (Self::Spec, "env" | "environment") => Self::Variables,
-            (Self::Spec, "command" | "args" | "labels") | (Self::Part, "command") => Self::Strings,
+            (Self::Spec, "command" | "args" | "labels") | (Self::Part, "command" | "args") => Self::Strings,
             (Self::Spec, "name")
             | (Self::Spec | Self::Service, "user" | "image")
             | (Self::Part, "name" | "value")

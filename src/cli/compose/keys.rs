@@ -22,10 +22,11 @@ pub(super) enum Severity {
 
 use Severity::{Invalid, Unsupported, Warning};
 
+/// What to report about a key.
+pub(super) type Finding = (Severity, String);
+
 /// Keys, separated by spaces, with their severity and what to do instead.
 type Advice = (&'static str, Severity, &'static str);
-
-pub(super) const NO_NETWORK: &str = "services have no shared network or host names; call an agent through Quorate's proxy, or use an address that its container can reach";
 
 const RESOLVE_FIRST: &str =
     "other definitions are not loaded; run `docker compose config | quorate apply -f -`";
@@ -37,24 +38,14 @@ pub(super) const PROJECT: &[Advice] = &[("include", Unsupported, RESOLVE_FIRST)]
 pub(super) const SERVICE: &[Advice] = &[
     ("extends", Unsupported, RESOLVE_FIRST),
     (
-        "volumes volumes_from volume_driver",
+        "volumes_from volume_driver",
         Unsupported,
-        "nothing is mounted; keep data in $QUORATE_STATE_DIR with `x-quorate: {checkpoint: {directory: true}}`, upload code with `quorate deploy`, or use a pool with volumes",
+        "nothing is mounted; list a named volume in the `volumes` of each service",
     ),
     (
-        "secrets",
+        "cap_drop security_opt read_only devices device_cgroup_rules group_add sysctls userns_mode ipc pid uts cgroup cgroup_parent runtime isolation credential_spec use_api_socket network_mode",
         Unsupported,
-        "nothing is mounted in /run/secrets; run `quorate secret put NAME` and add `x-quorate: {secrets: [{name: NAME, env: VARIABLE}]}`",
-    ),
-    (
-        "configs",
-        Unsupported,
-        "nothing is mounted; run `quorate config put NAME`, add `x-quorate: {configs: [NAME]}` and read the file in $QUORATE_CONFIGS",
-    ),
-    (
-        "privileged cap_add cap_drop security_opt read_only devices device_cgroup_rules group_add sysctls userns_mode ipc pid uts cgroup cgroup_parent runtime isolation credential_spec use_api_socket network_mode",
-        Unsupported,
-        "an agent cannot configure its container; start a container with this option and a runner, and deploy an agent to it",
+        "Quorate does not set this option; remove it, or start a container with this option and a runner, and deploy an agent to it",
     ),
     (
         "gpus deploy.resources.reservations.devices deploy.resources.reservations.generic_resources",
@@ -87,9 +78,14 @@ pub(super) const SERVICE: &[Advice] = &[
         "the file is not read; move the labels to `labels`",
     ),
     (
-        "build",
+        "build.additional_contexts build.dockerfile_inline build.secrets build.ssh build.privileged build.entitlements build.network build.extra_hosts",
         Warning,
-        "Quorate builds no images; build and push `image` first, or upload the code with `quorate deploy`",
+        "is not passed to `docker build`; if the build needs it, build and push `image` yourself",
+    ),
+    (
+        "build.cache_from build.cache_to build.no_cache build.pull build.labels build.tags build.platforms build.shm_size build.ulimits build.isolation build.provenance build.sbom",
+        Warning,
+        "is not passed to `docker build`; remove the key",
     ),
     (
         "develop",
@@ -97,24 +93,14 @@ pub(super) const SERVICE: &[Advice] = &[
         "files are not watched; use `quorate deploy --watch`",
     ),
     (
-        "depends_on",
+        "external_links domainname mac_address deploy.endpoint_mode",
         Warning,
-        "services start in no particular order; make the program retry, and set `restart: on-failure`",
+        "a service is reached by its name and its `networks.*.aliases`; remove the key",
     ),
     (
-        "networks links external_links hostname domainname mac_address deploy.endpoint_mode",
+        "dns dns_opt dns_search",
         Warning,
-        NO_NETWORK,
-    ),
-    (
-        "dns dns_opt dns_search extra_hosts",
-        Warning,
-        "the container uses its engine's DNS settings; configure the engine, or use addresses",
-    ),
-    (
-        "container_name",
-        Warning,
-        "the agent is named PROJECT-SERVICE; choose another name with `x-quorate: {name: NAME}`",
+        "the container uses its engine's DNS settings; configure the engine, or use `extra_hosts`",
     ),
     (
         "logging attach",
@@ -137,9 +123,9 @@ pub(super) const SERVICE: &[Advice] = &[
         "move these to the service's `labels`",
     ),
     (
-        "tmpfs shm_size storage_opt",
+        "storage_opt",
         Warning,
-        "the container's file systems are not changed; write temporary files to $QUORATE_WORK_DIR",
+        "the engine's default applies; keep large files in a volume",
     ),
     (
         "cpu_count cpu_percent cpu_shares cpu_period cpu_quota cpu_rt_runtime cpu_rt_period cpuset blkio_config mem_swappiness memswap_limit oom_kill_disable oom_score_adj pids_limit ulimits deploy.resources.limits.pids",
@@ -164,7 +150,8 @@ pub(super) const SERVICE: &[Advice] = &[
 ];
 
 /// The keys of a service whose own keys are read one by one.
-const GROUPS: [&str; 7] = [
+const GROUPS: [&str; 8] = [
+    "build",
     "healthcheck",
     "deploy",
     "deploy.resources",
@@ -181,6 +168,12 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Adds a finding about a service's key.
+    pub fn note(&mut self, severity: Severity, service: &str, key: &str, text: &str) {
+        self.findings
+            .push((severity, format!("services.{service}.{key}: {text}")));
+    }
+
     /// Prints the warnings, and fails with all errors at once.
     pub fn conclude(self, source: &str, ignore_unsupported: bool) -> Result<(), CliError> {
         let mut errors = String::new();

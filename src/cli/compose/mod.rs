@@ -1,11 +1,22 @@
 //! Compose files for `quorate apply` and `quorate diff`, and the variables and environment files that spec files share with them.
 //!
 //! The files of one command form one project. Each is interpolated, then they are merged in order, and each service becomes the
-//! spec of an agent named `PROJECT-SERVICE`. The cluster never sees the Compose file. Every key is either translated or reported.
-//! `extends` and `include` are left to `docker compose config`.
+//! spec of an agent named `PROJECT-SERVICE`. The specs are then fitted to the cluster's policy, and their images and files are
+//! built and uploaded. The cluster never sees the Compose file. Every key is either translated or reported. `extends` and
+//! `include` are left to `docker compose config`.
 
 pub(super) mod env_file;
+mod files;
 mod keys;
+mod mounts;
+mod network;
+mod paths;
+mod policy;
+#[cfg(test)]
+mod policy_tests;
+mod prepare;
+mod relations;
+mod secrets;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -18,12 +29,17 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use self::{
-    keys::{Keys, PROJECT, Report, Severity, scalar},
-    service::Project,
+    keys::{Keys, PROJECT, Report, Severity},
+    policy::Cluster,
+    prepare::Prepared,
+    service::{Project, Request, Translated},
     variables::Variables,
 };
 use super::{CliError, agents::spec::Fields, args::input};
-use crate::model::AgentSpec;
+use crate::{
+    client::Client,
+    model::{AgentSpec, Name},
+};
 
 /// The options for Compose files.
 #[derive(Debug, Default, Args)]
@@ -34,9 +50,34 @@ pub struct ComposeArgs {
     /// Include the services of this profile (repeatable) [default: $COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME", help_heading = "Compose")]
     profile: Vec<String>,
-    /// Warn about keys that Quorate cannot honour, such as `volumes`, instead of rejecting the file
+    /// Warn about keys that Quorate cannot honour, such as `devices`, instead of rejecting the file
     #[arg(long, help_heading = "Compose")]
     ignore_unsupported: bool,
+    /// Also publish the ports that existing agents have not published so far
+    #[arg(long, help_heading = "Compose")]
+    publish: bool,
+}
+
+/// A translated service, which has yet to be fitted to the cluster.
+struct Service {
+    name: String,
+    spec: AgentSpec,
+    request: Request,
+    /// The length of its longest chain of dependencies.
+    wave: usize,
+}
+
+/// The services of a project, with their dependencies first.
+pub(super) struct Services {
+    all: Vec<Service>,
+    /// The names of the files, for messages.
+    sources: String,
+}
+
+impl Services {
+    pub(super) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.all.iter().map(|service| &service.spec.name)
+    }
 }
 
 /// Whether a document is a Compose file. A spec has neither of these fields.
@@ -53,20 +94,58 @@ pub(super) fn directory(file: &Path) -> &Path {
 }
 
 impl ComposeArgs {
-    /// The agents of the project that these files describe. Warnings go to standard error.
-    pub(super) fn agents(
+    /// The services of the project that these files describe. Warnings go to standard error.
+    pub(super) fn services(
         &self,
         files: Vec<(PathBuf, Value)>,
         variables: &mut Variables,
-    ) -> Result<Vec<AgentSpec>, CliError> {
+    ) -> Result<Services, CliError> {
         let sources = Vec::from_iter(files.iter().map(|(path, _)| input::called(path))).join(" with ");
         let mut report = Report::default();
-        let services = self.translate(files, variables, &mut report)?;
+        let translated = self.translate(files, variables, &mut report)?;
+        std::mem::take(&mut report).conclude(&sources, self.ignore_unsupported)?;
+        let mut all = Vec::new();
+        for (name, (fields, extension, request)) in translated {
+            let spec =
+                Fields::translated(fields, extension, format!("service {name} of {sources}"))?.named(None)?;
+            all.push(Service {
+                name,
+                spec,
+                request,
+                wave: 0,
+            });
+        }
+        relations::resolve(&mut all, &mut report);
         report.conclude(&sources, self.ignore_unsupported)?;
-        let spec = |(service, [translated, extension]): (String, [Value; 2])| {
-            Fields::translated(translated, extension, format!("service {service} of {sources}"))?.named(None)
-        };
-        services.into_iter().map(spec).collect()
+        Ok(Services { all, sources })
+    }
+
+    /// Fits the services to the cluster, and builds their images. With `uploads`, the images and files are also sent.
+    pub(super) async fn prepare(
+        &self,
+        client: &Client,
+        services: Services,
+        uploads: bool,
+    ) -> Result<Prepared, CliError> {
+        let Services { mut all, sources } = services;
+        if all.is_empty() {
+            return Ok(Prepared::default());
+        }
+        let (cluster, mut report) = (Cluster::read(client, &all).await?, Report::default());
+        for service in &mut all {
+            policy::fit(&cluster, service, self.publish, &mut report);
+        }
+        report.conclude(&sources, self.ignore_unsupported)?;
+        let prepared = prepare::prepare(client, &cluster, all, uploads).await?;
+        let has_volumes = |spec: &AgentSpec| spec.container.as_ref().is_some_and(|one| one.has_volumes());
+        if prepared.agents.iter().any(|(spec, _)| has_volumes(spec))
+            && !cluster.agents.values().any(|spec| has_volumes(spec))
+        {
+            eprintln!(
+                "note: the project has volumes, so it stays on one engine even if that fails; `quorate pool projects` shows which"
+            );
+        }
+        Ok(prepared)
     }
 
     fn translate(
@@ -74,10 +153,22 @@ impl ComposeArgs {
         files: Vec<(PathBuf, Value)>,
         variables: &mut Variables,
         report: &mut Report,
-    ) -> Result<Vec<(String, [Value; 2])>, CliError> {
+    ) -> Result<Vec<(String, Translated)>, CliError> {
         let Some(directory) = files.first().map(|(path, _)| directory(path).to_owned()) else {
             return Ok(Vec::new());
         };
+        if let [(only, _)] = &files[..] {
+            let mut overrides = ["override.yaml", "override.yml"]
+                .map(|end| only.with_extension(end))
+                .into_iter();
+            if let Some(file) = overrides.find(|file| file.is_file()) {
+                let line = format!(
+                    "{0} is not read, unlike with a bare `docker compose up`; add `-f {0}` if you need it",
+                    file.display()
+                );
+                report.findings.push((Severity::Warning, line));
+            }
+        }
         let name = self.project_name(&files, &directory, variables)?;
         variables.set("COMPOSE_PROJECT_NAME", &name);
         let mut merged = json!({});
@@ -87,11 +178,12 @@ impl ComposeArgs {
                 .map_err(|why| invalid(&path, &why))?;
             merge("", &mut merged, document);
         }
-        let services = services(merged, report);
+        let (services, definitions) = services(merged, report);
         let mut project = Project {
             name,
             directory: &directory,
-            services: services.iter().map(|(name, _)| name.clone()).collect(),
+            service_count: services.len(),
+            definitions,
             variables,
         };
         let mut translated = Vec::new();
@@ -121,7 +213,7 @@ impl ComposeArgs {
         files: &[(PathBuf, Value)],
         directory: &Path,
         variables: &mut Variables,
-    ) -> Result<String, CliError> {
+    ) -> Result<Name, CliError> {
         let mut in_file = Value::Null;
         if let Some((path, document)) = files.iter().rfind(|(_, document)| document["name"].is_string()) {
             in_file = document["name"].clone();
@@ -145,23 +237,17 @@ impl ComposeArgs {
         let chosen = candidates.into_iter().flatten().find(|name| !name.is_empty());
         let mut name = chosen.unwrap_or(&of_directory).to_ascii_lowercase();
         name.retain(|character| character.is_ascii_alphanumeric() || matches!(character, '_' | '-'));
-        match name.trim_start_matches(['_', '-']) {
-            "" => Err(CliError::usage(
+        name.trim_start_matches(['_', '-']).parse().map_err(|_| {
+            CliError::usage(
                 "the Compose project has no name that agents can use",
                 "pass --project-name with a name of a-z, 0-9, `_` and `-`",
-            )),
-            name => Ok(name.to_owned()),
-        }
+            )
+        })
     }
 
     /// Whether a service has no profiles, or one that is selected.
     fn is_enabled(&self, keys: &mut Keys<'_>, variables: &Variables) -> bool {
-        let profiles = keys.read("profiles", |all| {
-            values::list(all)
-                .iter()
-                .map(scalar)
-                .collect::<Result<Vec<_>, _>>()
-        });
+        let profiles = keys.read("profiles", values::texts);
         let profiles = profiles.unwrap_or_default();
         let selected: Vec<&str> = match variables.get("COMPOSE_PROFILES") {
             Some(listed) if self.profile.is_empty() => listed.split(',').map(str::trim).collect(),
@@ -180,33 +266,39 @@ fn invalid(path: &Path, why: &str) -> CliError {
     )
 }
 
-/// Checks the top level of a project, and returns its services.
-fn services(project: Value, report: &mut Report) -> Vec<(String, Value)> {
-    let mut keys = Keys::new(project, String::new(), report);
-    // Definitions have no effect until a service uses them, which is reported there.
+/// Checks the top level of a project, and returns its services and its definitions.
+fn services(project: Value, report: &mut Report) -> (Vec<(String, Value)>, Value) {
+    let (mut keys, mut definitions) = (Keys::new(project, String::new(), report), json!({}));
+    // Definitions have no effect until a service uses them, and are checked there.
     for key in [
         "name", "version", "volumes", "networks", "secrets", "configs", "models",
     ] {
-        keys.take(key);
+        definitions[key] = keys.take(key).unwrap_or_default();
     }
     let services = keys.read("services", |services| match services {
         Value::Object(all) if all.values().all(|one| one.is_object() || one.is_null()) => Ok(all),
         _ => Err("expected a map from the name of each service to its keys".into()),
     });
     keys.finish(PROJECT);
-    services.into_iter().flatten().collect()
+    (services.into_iter().flatten().collect(), definitions)
 }
 
 /// Merges a later file into the earlier ones: maps by key, lists by appending, and commands and single values by replacing.
 fn merge(key: &str, earlier: &mut Value, mut later: Value) {
     for side in [&mut *earlier, &mut later] {
         match (key, &*side) {
-            ("environment" | "labels", Value::Array(_)) => {
+            ("environment" | "labels" | "build.args", Value::Array(_)) => {
                 // An invalid list stays, and is reported with its service.
                 if let Ok(pairs) = values::pairs(side.clone()) {
                     *side = pairs.into();
                 }
             }
+            ("depends_on" | "networks", Value::Array(_)) => {
+                if let Ok(named) = values::named(side.clone()) {
+                    *side = named.into();
+                }
+            }
+            ("build", Value::String(_)) => *side = json!({"context": side.take()}),
             ("env_file", Value::String(_)) => *side = json!([side.take()]),
             _ => {}
         }
@@ -217,6 +309,9 @@ fn merge(key: &str, earlier: &mut Value, mut later: Value) {
                 match earlier.get_mut(&inner) {
                     // A variable without a value is inherited. Other empty keys change nothing.
                     Some(_) if value.is_null() && key != "environment" => {}
+                    Some(existing) if (key, inner.as_str()) == ("build", "args") => {
+                        merge("build.args", existing, value)
+                    }
                     Some(existing) => merge(&inner, existing, value),
                     None => drop(earlier.insert(inner, value)),
                 }

@@ -1,17 +1,24 @@
 //! Translates one Compose service to the fields of an agent's spec.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{
     env_file::{self, Syntax},
     keys::{
-        Keys, NO_NETWORK, SERVICE,
+        Keys, SERVICE,
         Severity::{Invalid, Unsupported, Warning},
         scalar,
     },
-    values::{boolean, count, cpus, duration, list, pairs, port, words},
+    mounts, network,
+    paths::Copied,
+    relations, secrets,
+    values::{boolean, count, cpus, duration, list, pairs, texts, words},
     variables::{Pairs, Variables},
 };
 use crate::{
@@ -19,8 +26,9 @@ use crate::{
         CliError,
         agents::{documents::COMPOSE_EXTENSION, forms},
         args::units::size,
+        deploy::Recipe,
     },
-    model::{MAX_REPLICAS, Name},
+    model::{ContainerSpec, MAX_REPLICAS, Name, Readiness, UPLOAD_REGISTRY},
 };
 
 /// The label that holds the name of an agent's project.
@@ -29,24 +37,57 @@ const PROJECT_LABEL: &str = "compose.project";
 /// Docker's default for both the interval and the timeout of a health check.
 const CHECK_SECONDS: u64 = 30;
 
-/// The most ports of a service, as in an agent's spec.
-const MAX_PORTS: usize = 32;
-
 /// The context that all services of a project share.
 pub(super) struct Project<'a> {
-    pub name: String,
+    pub name: Name,
     /// Relative paths start here.
     pub directory: &'a Path,
-    pub services: Vec<String>,
+    pub service_count: usize,
+    /// The top-level `volumes`, `networks`, `secrets` and `configs`.
+    pub definitions: Value,
     pub variables: &'a mut Variables,
 }
 
-/// Returns the fields of the service's agent and those of its `x-quorate`, or `None` if it has no replicas.
+/// How a service's image is built.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Build {
+    pub context: PathBuf,
+    pub recipe: Recipe,
+}
+
+/// The parts of a service whose translation depends on the other services or on the cluster.
+pub(super) struct Request {
+    pub container: ContainerSpec,
+    /// The `container` of its `x-quorate`.
+    pub overrides: Option<Value>,
+    pub image: Option<String>,
+    pub build: Option<Build>,
+    /// Its `USER[:GROUP]`.
+    pub user: Option<String>,
+    pub files: Vec<Copied>,
+    /// The paths that must not be copied as part of a directory: secrets, and directories that became volumes.
+    pub withheld: Vec<PathBuf>,
+    /// The volumes that take the place of directories.
+    pub stand_ins: Vec<String>,
+    /// Whether the project has no other service.
+    pub is_alone: bool,
+    pub secret_values: BTreeMap<Name, Bytes>,
+    pub depends_on: BTreeMap<String, Readiness>,
+    /// Other services, each with a further name for it.
+    pub links: Vec<(String, String)>,
+    /// Whether another service waits for it to be healthy.
+    pub needs_health: bool,
+}
+
+/// The fields of a service's agent, those of its `x-quorate`, and the rest of it.
+pub(super) type Translated = (Value, Value, Request);
+
+/// Translates a service. It is `None` if it has no replicas.
 pub(super) fn translate(
     project: &mut Project<'_>,
     service: &str,
     mut keys: Keys<'_>,
-) -> Result<Option<[Value; 2]>, CliError> {
+) -> Result<Option<Translated>, CliError> {
     let replicas = keys.either(["scale", "deploy.replicas"], count);
     if replicas == Some(0) {
         let text = "is 0, but an existing agent would keep running; remove the service, and stop its agent with `quorate agent stop`";
@@ -59,49 +100,102 @@ pub(super) fn translate(
         }
         forms::normalize(&mut fields).map(|()| fields)
     });
-    let extension = extension.unwrap_or_else(|| json!({}));
+    let mut extension = extension.unwrap_or_else(|| json!({}));
     let name = format!("{}-{}", project.name, service.to_ascii_lowercase());
     if let (Err(why), None) = (name.parse::<Name>(), extension.get("name")) {
         let text = format!("{why}; rename the service, or pass another --project-name");
         keys.note(Invalid, "name", &text);
     }
-    let image = keys.text("image");
-    if image.is_none() {
-        let text =
-            "is missing; name an image that the engine can pull, or upload the code with `quorate deploy`";
-        keys.note(Invalid, "image", text);
+    let mut request = Request {
+        container: ContainerSpec::of_project(project.name.clone()),
+        overrides: extension
+            .as_object_mut()
+            .and_then(|fields| fields.remove("container")),
+        image: keys.text("image"),
+        build: build(project, &mut keys),
+        user: keys.text("user"),
+        files: Vec::new(),
+        withheld: Vec::new(),
+        stand_ins: Vec::new(),
+        is_alone: project.service_count == 1,
+        secret_values: BTreeMap::new(),
+        depends_on: BTreeMap::new(),
+        links: Vec::new(),
+        needs_health: false,
+    };
+    if request.image.is_none() && request.build.is_none() {
+        keys.note(
+            Invalid,
+            "image",
+            "is missing; name an image that the engine can pull, or add a `build` with a local context",
+        );
     }
+    let image = request.image.clone().unwrap_or_else(|| UPLOAD_REGISTRY.into());
+    secrets::translate(project, &mut keys, &mut request);
+    mounts::translate(project, &image, &mut keys, &mut request);
+    relations::read(&mut keys, &mut request);
+    let container = &mut request.container;
+    network::names(project, service, &mut keys, container);
+    container.privileged = keys.parse("privileged", boolean).unwrap_or_default();
+    container.cap_add = keys.read("cap_add", texts).unwrap_or_default();
+    container.shm_bytes = keys.parse("shm_size", size).unwrap_or_default();
+    let user = request.user.as_ref().and_then(|text| text.split(':').next());
     let mut spec = json!({
         "name": name,
         "image": image,
         "replicas": replicas,
-        "env": environment(project, service, &mut keys)?,
+        "env": environment(project, &mut keys)?,
         "labels": labels(&project.name, &mut keys),
         "working_dir": keys.text("working_dir"),
-        "user": user(&mut keys),
+        "user": user.filter(|user| !user.is_empty()),
         "resources": resources(&mut keys),
         "health": health(&mut keys),
         "restart": restart(&mut keys),
         "stop_signal": keys.text("stop_signal"),
         "stop_grace_seconds": keys.parse("stop_grace_period", duration),
-        "ports": ports(&mut keys),
+        "ports": network::ports(&mut keys, &mut container.publish),
         "update": update(&mut keys),
     });
     let (command, args) = program(&mut keys);
     (spec["command"], spec["args"]) = (json!(command), json!(args));
     accept_defaults(&mut keys);
     keys.finish(SERVICE);
-    Ok(Some([spec, extension]))
+    Ok(Some((spec, extension, request)))
+}
+
+/// Reads `build`, which is a context or a map.
+fn build(project: &Project<'_>, keys: &mut Keys<'_>) -> Option<Build> {
+    let context = match keys.peek("build") {
+        Value::Object(_) => keys.text("build.context").unwrap_or_else(|| ".".into()),
+        _ => keys.text("build")?,
+    };
+    if context.contains("://") || context.starts_with("git@") {
+        keys.take("build");
+        keys.note(
+            Warning,
+            "build",
+            "a remote context is not built; clone it, and name its directory",
+        );
+        return None;
+    }
+    let mut recipe = Recipe::default();
+    recipe.file = keys.text("build.dockerfile").map_or(recipe.file, PathBuf::from);
+    recipe.target = keys.text("build.target");
+    for (name, value) in keys.read("build.args", pairs).unwrap_or_default() {
+        let value = scalar(&value)
+            .ok()
+            .or_else(|| project.variables.get(&name).map(str::to_owned));
+        recipe.args.extend(value.map(|value| (name, value)));
+    }
+    let context = project.directory.join(context).components().collect();
+    Some(Build { context, recipe })
 }
 
 /// Removes the keys that ask for what Quorate does anyway.
 fn accept_defaults(keys: &mut Keys<'_>) {
     // The runner reaps orphans and forwards signals.
     keys.take("init");
-    // `docker compose config` writes the default network into every service.
     for (key, default) in [
-        ("networks", json!({"default": null})),
-        ("networks", json!(["default"])),
         ("network_mode", json!("bridge")),
         ("deploy.mode", json!("replicated")),
         ("deploy.update_config.order", json!("stop-first")),
@@ -137,7 +231,7 @@ fn program(keys: &mut Keys<'_>) -> (Option<String>, Vec<String>) {
 }
 
 /// `environment` on top of the files of `env_file`, in their order.
-fn environment(project: &mut Project<'_>, service: &str, keys: &mut Keys<'_>) -> Result<Pairs, CliError> {
+fn environment(project: &mut Project<'_>, keys: &mut Keys<'_>) -> Result<Pairs, CliError> {
     let mut all = Pairs::new();
     let files = keys.read("env_file", |files| {
         let each = list(files)
@@ -153,13 +247,6 @@ fn environment(project: &mut Project<'_>, service: &str, keys: &mut Keys<'_>) ->
             Some(value) => all.insert(name, value.to_owned()),
             None => all.remove(&name),
         };
-    }
-    for (name, value) in &all {
-        let mut others = project.services.iter().filter(|other| *other != service);
-        if let Some(other) = others.find(|other| names_host(name, value, other)) {
-            let text = format!("seems to refer to the service `{other}`, but {NO_NETWORK}");
-            keys.note(Warning, &format!("environment.{name}"), &text);
-        }
     }
     Ok(all)
 }
@@ -185,41 +272,12 @@ fn file_to_read(directory: &Path, entry: &Value) -> Result<Option<(PathBuf, Synt
     Ok((is_required || !is_missing).then_some((path, syntax)))
 }
 
-/// Whether a variable looks like `DB_HOST=db`, `db:5432` or `postgres://user@db/shop`.
-fn names_host(variable: &str, value: &str, host: &str) -> bool {
-    let is_host_variable = ["HOST", "ADDR", "SERVER"]
-        .iter()
-        .any(|word| variable.contains(word));
-    value.match_indices(host).any(|(at, _)| {
-        let (before, after) = (&value[..at], &value[at + host.len()..]);
-        let has_port = after
-            .strip_prefix(':')
-            .is_some_and(|port| port.starts_with(|first: char| first.is_ascii_digit()));
-        if before.is_empty() {
-            has_port || (after.is_empty() && is_host_variable)
-        } else {
-            (before.ends_with("://") || before.ends_with('@'))
-                && (has_port || after.is_empty() || after.starts_with('/'))
-        }
-    })
-}
-
 fn labels(project: &str, keys: &mut Keys<'_>) -> Pairs {
     let given = keys.read("labels", pairs).into_iter().flatten();
     let given = given.map(|(key, value)| (key, value.as_str().unwrap_or_default().to_owned()));
     given
         .chain([(PROJECT_LABEL.to_owned(), project.to_owned())])
         .collect()
-}
-
-fn user(keys: &mut Keys<'_>) -> Option<String> {
-    let text = keys.text("user")?;
-    let (user, group) = text.split_once(':').unwrap_or((&text, &text));
-    if group != user {
-        let text = "the group is not set; the agent gets the user's groups from the image, so add the user to it there";
-        keys.note(Warning, "user", text);
-    }
-    Some(user.to_owned()).filter(|user| !user.is_empty())
 }
 
 /// An agent has one figure for each resource, which is both its limit and its reservation.
@@ -254,7 +312,7 @@ fn resources(keys: &mut Keys<'_>) -> Value {
     json!({"cpu_millis": cpu, "memory_bytes": memory})
 }
 
-fn health(keys: &mut Keys<'_>) -> Option<Value> {
+pub(super) fn health(keys: &mut Keys<'_>) -> Option<Value> {
     let is_disabled = keys.parse("healthcheck.disable", boolean) == Some(true);
     let command = keys.read("healthcheck.test", check_command);
     // In Docker, 0 selects the default.
@@ -326,43 +384,6 @@ fn restart(keys: &mut Keys<'_>) -> &'static str {
         .or(has_policy.then_some("always"))
         .or(plain)
         .unwrap_or("never")
-}
-
-/// The TCP ports inside the container, in their order: the proxy uses the first.
-fn ports(keys: &mut Keys<'_>) -> Vec<u16> {
-    let mut all = Vec::new();
-    for key in ["ports", "expose"] {
-        let entries = keys.read(key, |entries| {
-            list(entries).iter().map(port).collect::<Result<Vec<_>, _>>()
-        });
-        let entries = entries.unwrap_or_default();
-        if key == "ports" && !entries.is_empty() {
-            let text =
-                "nothing is published on the host; use Quorate's proxy or `quorate agent port-forward`";
-            keys.note(Warning, key, text);
-        }
-        if entries.iter().any(|entry| !entry.is_tcp) {
-            keys.note(Warning, key, "only TCP is forwarded; remove the other entries");
-        }
-        for target in entries
-            .into_iter()
-            .filter(|entry| entry.is_tcp)
-            .flat_map(|entry| entry.targets)
-        {
-            if all.contains(&target) {
-                continue;
-            }
-            if all.len() == MAX_PORTS {
-                let text = format!(
-                    "only the first {MAX_PORTS} ports are declared; list those that the proxy needs first"
-                );
-                keys.note(Warning, key, &text);
-                break;
-            }
-            all.push(target);
-        }
-    }
-    all
 }
 
 fn update(keys: &mut Keys<'_>) -> Option<Value> {

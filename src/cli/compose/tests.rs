@@ -5,20 +5,21 @@ use std::fs;
 use super::*;
 use crate::cli::agents::documents;
 
-fn files(directory: &Path, texts: &[&str]) -> Vec<(PathBuf, Value)> {
+pub(super) fn files(directory: &Path, texts: &[&str]) -> Vec<(PathBuf, Value)> {
     let path = directory.join("compose.yaml");
     let parse = |text: &&str| (path.clone(), documents::parse(&path, text).unwrap().remove(0));
     texts.iter().map(parse).collect()
 }
 
-fn variables() -> Variables {
+pub(super) fn variables() -> Variables {
     let all = [("TAG", "3"), ("COUNT", "2"), ("TRICKY", "a\nuser: root # '\"")];
     Variables::new(all.map(|(name, value)| (name.into(), value.into())).into())
 }
 
 fn agents(args: &ComposeArgs, directory: &Path, texts: &[&str]) -> Result<Vec<AgentSpec>, String> {
-    args.agents(files(directory, texts), &mut variables())
-        .map_err(|error| format!("{error:?}"))
+    let services = args.services(files(directory, texts), &mut variables());
+    let services = services.map_err(|error| format!("{error:?}"))?.all;
+    Ok(services.into_iter().map(|service| service.spec).collect())
 }
 
 fn project(texts: &[&str]) -> Result<Vec<AgentSpec>, String> {
@@ -145,6 +146,15 @@ fn an_invalid_value_is_rejected_with_its_key() {
             "user: '${WHO:?choose one}'",
             "`services.web.user`: the required variable WHO",
         ),
+        ("ports: ['80:90-91']", "is not a port"),
+        ("volumes: ['a:b:c:d']", "is not a mount"),
+        ("depends_on: [web]", "leads to a cycle"),
+        (
+            "depends_on: {db: {condition: up}}",
+            "is not one of service_started",
+        ),
+        ("secrets: [key]", "secrets.key: is not defined"),
+        ("build: {contxt: .}", "did you mean `context`"),
         ("enviroment: {}", "did you mean `environment`"),
         ("deploy: {replica: 2}", "did you mean `replicas`"),
     ] {
@@ -152,16 +162,16 @@ fn an_invalid_value_is_rejected_with_its_key() {
         assert!(error.contains(expected), "{keys}: {error}");
     }
     assert!(
-        project(&["services: {web: {build: .}}"])
+        project(&["services: {web: {}}"])
             .unwrap_err()
-            .contains("quorate deploy")
+            .contains("web.image: is missing")
     );
 }
 
 #[test]
 fn every_key_that_is_not_honoured_is_named() {
-    let text = "include: [other.yaml]\nservices:\n  db: {image: db, volumes: ['data:/data'], cap_add: [NET_ADMIN]}\n  \
-        web: {image: app, depends_on: [db], ports: [80], environment: {URL: 'pg://u@db/x', NAME: db}, \
+    let text = "include: [other.yaml]\nservices:\n  db: {image: db, volumes_from: [web], cap_drop: [ALL]}\n  \
+        web: {image: app, dns: [192.0.2.1], build: {ssh: [default]}, \
         deploy: {resources: {limits: {pids: 5}, reservations: {cpus: 1}}}}";
     let (mut args, mut report, directory) = (ComposeArgs::default(), Report::default(), Path::new("/shop"));
     args.translate(files(directory, &[text]), &mut variables(), &mut report)
@@ -175,18 +185,17 @@ fn every_key_that_is_not_honoured_is_named() {
     keys.sort_unstable();
     let expected = [
         "include",
-        "services.db.cap_add",
-        "services.db.volumes",
-        "services.web.depends_on",
+        "services.db.cap_drop",
+        "services.db.volumes_from",
+        "services.web.build.ssh",
         "services.web.deploy.resources.limits.pids",
         "services.web.deploy.resources.reservations.cpus",
-        "services.web.environment.URL",
-        "services.web.ports",
+        "services.web.dns",
     ];
     assert_eq!(keys, expected);
     let error = project(&[text]).unwrap_err();
     assert!(
-        keys[..3].iter().all(|key| error.contains(key)) && !error.contains("web"),
+        keys[..3].iter().all(|key| error.contains(key)) && !error.contains("services.web"),
         "{error}"
     );
     args.ignore_unsupported = true;
@@ -214,7 +223,7 @@ fn the_project_and_its_profiles_select_the_agents() {
     let args = ComposeArgs {
         project_name: Some("test".into()),
         profile: vec!["debug".into()],
-        ignore_unsupported: false,
+        ..ComposeArgs::default()
     };
     assert_eq!(names(&args), ["test-a", "test-b"]);
     assert!(project(&["services: {a: {image: x}, b: {image: x, scale: 0}}"]).is_err());

@@ -86,24 +86,66 @@ pub(super) fn pairs(value: Value) -> Result<Map<String, Value>, String> {
 pub(super) struct Port {
     /// The ports inside the container.
     pub targets: RangeInclusive<u16>,
+    /// The machine's port for the first of them, or 0 for any.
+    pub host_port: u16,
+    pub host_ip: Option<String>,
     pub is_tcp: bool,
 }
 
-/// Reads `[[HOST_IP:]HOST_PORT:]PORT[-PORT][/PROTOCOL]`, or a map with `target` and `protocol`.
+/// Reads `[[HOST_IP:]HOST_PORT:]PORT[/PROTOCOL]`, where a port may be a range, or a map with `target` and `published`.
 pub(super) fn port(entry: &Value) -> Result<Port, String> {
     let text = scalar(entry.get("target").unwrap_or(entry))?;
-    let (address, protocol) = text
-        .split_once('/')
-        .unwrap_or((&text, entry["protocol"].as_str().unwrap_or("tcp")));
-    let target = address.rsplit_once(':').map_or(address, |(_, target)| target);
-    let (first, last) = target.split_once('-').unwrap_or((target, target));
-    match (first.parse::<u16>(), last.parse::<u16>()) {
-        (Ok(first @ 1..), Ok(last)) if first <= last => Ok(Port {
-            targets: first..=last,
-            is_tcp: protocol.eq_ignore_ascii_case("tcp"),
+    let field = |key: &str| scalar(&entry[key]).unwrap_or_default();
+    let (protocol, published, host_ip) = (field("protocol"), field("published"), field("host_ip"));
+    let (address, protocol) = text.split_once('/').unwrap_or((&text, &protocol));
+    let mut parts = address.rsplitn(3, ':');
+    let target = parts.next().unwrap_or_default();
+    let (host, host_ip) = (
+        parts.next().unwrap_or(&published),
+        parts.next().unwrap_or(&host_ip),
+    );
+    let range = |text: &str| {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some(first.parse::<u16>().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+    };
+    let host = if host.is_empty() { Some(0..=0) } else { range(host) };
+    match (range(target).filter(|targets| *targets.start() > 0), host) {
+        (Some(targets), Some(host)) if *host.start() == 0 || host.len() >= targets.len() => Ok(Port {
+            targets,
+            host_port: *host.start(),
+            host_ip: Some(host_ip.trim_matches(['[', ']']).to_owned()).filter(|address| !address.is_empty()),
+            is_tcp: protocol.is_empty() || protocol.eq_ignore_ascii_case("tcp"),
         }),
         _ => Err(format!(
             "`{text}` is not a port; use a value such as 80 or 8080:80"
         )),
     }
+}
+
+/// A list of single values.
+pub(super) fn texts(value: Value) -> Result<Vec<String>, String> {
+    list(value).iter().map(scalar).collect()
+}
+
+/// A map from names to their options, or a list of names without options.
+pub(super) fn named(value: Value) -> Result<Map<String, Value>, String> {
+    match value {
+        Value::Object(all) => Ok(all),
+        names => Ok(texts(names)?
+            .into_iter()
+            .map(|name| (name, Value::Null))
+            .collect()),
+    }
+}
+
+/// Whether an option is present and true. A variable turns a boolean into a string.
+pub(super) fn is_true(value: &Value) -> bool {
+    scalar(value).and_then(|text| boolean(&text)) == Ok(true)
+}
+
+/// Whether a top-level definition is external, and the name that it gives to the object, if any.
+pub(super) fn external(definition: &Value) -> (bool, Option<&str>) {
+    let external = &definition["external"];
+    let name = definition["name"].as_str().or(external["name"].as_str());
+    (external.is_object() || is_true(external), name)
 }

@@ -31,11 +31,16 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-pub(super) use self::changes::SOURCE_LABEL;
+pub(super) use self::{
+    changes::SOURCE_LABEL,
+    dockerfile::{BuiltImage, Recipe, Scratch},
+    pack::Archive,
+    submit::upload,
+};
 use self::{
     commands::LAUNCHER,
     infer::Sources,
-    pack::{Archive, Code},
+    pack::Code,
     plan::Plan,
     project::{Location, Project},
     python::{PythonProject, Wanted},

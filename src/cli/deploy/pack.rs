@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 3;
 
 /// An archive on this machine.
 #[derive(Debug, Clone)]
-pub(super) struct Archive {
+pub(in crate::cli) struct Archive {
     pub path: PathBuf,
     pub blob: Blob,
 }

@@ -42,7 +42,7 @@ pub(super) struct Submitted {
 }
 
 /// Uploads what the cluster lacks of an archive, and returns the number of bytes sent.
-pub(super) async fn upload(client: &Client, what: &str, archive: &Archive) -> Result<u64, CliError> {
+pub(in crate::cli) async fn upload(client: &Client, what: &str, archive: &Archive) -> Result<u64, CliError> {
     let bar = progress::labelled(&format!("uploading {what}"), archive.blob.bytes);
     let sent = client
         .upload_bundle(&archive.path, archive.blob, |done| bar.set_position(done))

@@ -10,7 +10,7 @@ use crate::{
         output::{Row, or_dash, word},
     },
     client::{Condition, types::ImagePolicyView},
-    model::{ImagePolicy, Name, NetworkName, UploadPolicy},
+    model::{Grant, ImagePolicy, Name, NetworkName, UploadPolicy},
 };
 
 /// The fields of the image policy to change.
@@ -59,6 +59,18 @@ pub struct PolicyFields {
     /// Whether agents run as the image's user, often root, without isolation from the runner and from each other [default: false]
     #[arg(long, value_name = "BOOL")]
     as_image_user: Option<bool>,
+    /// Let Compose services run as any user and mount project files (image-user), publish ports (publish), use any volume or
+    /// network (external), mount paths of the machine (host-paths) or be privileged (privileges). The last two amount to root
+    /// access to the engines' machines (repeatable)
+    #[arg(long, value_name = "GRANT", value_parser = grant, value_delimiter = ',')]
+    grant: Vec<Grant>,
+    /// Withdraw a grant; existing containers keep running, but are not replaced (repeatable)
+    #[arg(long, value_name = "GRANT", value_parser = grant, value_delimiter = ',')]
+    revoke: Vec<Grant>,
+}
+
+fn grant(text: &str) -> Result<Grant, String> {
+    serde_json::from_value(text.into()).map_err(|why| why.to_string())
 }
 
 fn registry_login(text: &str) -> Result<(String, Option<Name>), String> {
@@ -89,6 +101,8 @@ impl PolicyFields {
                 None => policy.registry_logins.remove(&host),
             };
         }
+        policy.grants.extend(self.grant);
+        policy.grants.retain(|grant| !self.revoke.contains(grant));
         let uploads = self.uploads.map(|mode| match mode.as_str() {
             "allow" => UploadPolicy::Allow,
             "as-image-user" => UploadPolicy::AsImageUser,
@@ -110,7 +124,9 @@ impl PolicyFields {
 
 impl Row for ImagePolicyView {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["ALLOW", "ENGINES", "MAX", "NETWORK", "USER", "UPLOADS", "LOGINS"]
+        vec![
+            "ALLOW", "ENGINES", "MAX", "NETWORK", "USER", "UPLOADS", "LOGINS", "GRANTS",
+        ]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
@@ -125,6 +141,7 @@ impl Row for ImagePolicyView {
             if policy.as_image_user { "image" } else { "isolated" }.into(),
             word(&policy.uploads),
             listed(Vec::from_iter(policy.registry_logins.into_keys()).join(",")),
+            listed(Vec::from_iter(policy.grants.iter().map(word)).join(",")),
         ]
     }
 }

@@ -6,3 +6,4 @@ pub(super) mod engine;
 mod images;
 mod network;
 pub(super) mod pool;
+mod projects;

@@ -2,7 +2,10 @@
 
 use clap::{Args, Subcommand};
 
-use super::images::{self, PolicyFields};
+use super::{
+    images::{self, PolicyFields},
+    projects::{self, ProjectArgs},
+};
 use crate::{
     cli::{
         CliError, Context,
@@ -38,6 +41,8 @@ pub enum PoolCommand {
     Rm(Removal),
     /// Show or change which images agents may name in `image`, and where their containers are created
     Images(Box<PolicyFields>),
+    /// Show on which engine each Compose project runs and has its volumes, or move one
+    Projects(ProjectArgs),
 }
 
 /// The fields of a pool's spec.
@@ -187,6 +192,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: PoolCommand) -> Result<
             output.changed(&format!("pool {} was updated", known.name), &changed)
         }
         PoolCommand::Images(fields) => images::run(context, *fields).await,
+        PoolCommand::Projects(args) => projects::run(context, args).await,
         PoolCommand::Ls(listing) => {
             listing
                 .show(output, Labelled::Not, async |page: &Page| {

@@ -1,4 +1,4 @@
-//! Client methods that read and set the image policy.
+//! Client methods that read and set the image policy, and the engines of projects.
 
 use reqwest::Method;
 
@@ -7,9 +7,9 @@ use crate::{
         Client, ClientError, Condition,
         agents::updates::with_unknown,
         request::send::Outgoing,
-        types::{Changed, ImagePolicyView},
+        types::{Changed, ImagePolicyView, ProjectList, ProjectMove},
     },
-    model::ImagePolicy,
+    model::{ImagePolicy, Name},
 };
 
 const PATH: &str = "/api/v1/image-policy";
@@ -36,5 +36,19 @@ impl Client {
         let policy = with_unknown(serde_json::json!(policy), original.as_ref(), "/policy");
         let request = Outgoing::write(Method::PUT, PATH).json(&policy)?;
         self.json(condition.on(request)).await
+    }
+
+    pub(crate) async fn projects(&self) -> Result<ProjectList, ClientError> {
+        self.json(Outgoing::read("/api/v1/projects")).await
+    }
+
+    /// Moves a project to another engine, or forgets its engine.
+    pub(crate) async fn move_project(
+        &self,
+        project: &Name,
+        engine: Option<Name>,
+    ) -> Result<Changed, ClientError> {
+        let request = Outgoing::write(Method::PUT, format!("/api/v1/projects/{project}/engine"));
+        self.json(request.json(&ProjectMove { engine })?).await
     }
 }

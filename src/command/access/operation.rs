@@ -133,6 +133,7 @@ impl PoolCommand {
             Self::Update { id, .. } => about("pools.update", id, None),
             Self::Delete { id, .. } => about("pools.delete", id, None),
             Self::SetImagePolicy { .. } => whole("image_policy.set", None),
+            Self::MoveProject { project, .. } => about("projects.move", project, Some(project)),
             Self::Step { .. } | Self::CreateForImage { .. } | Self::DeleteUnused(_) => return None,
         })
     }

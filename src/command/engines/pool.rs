@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::Precondition,
-    model::{EngineId, ImagePolicy, PoolId, PoolSpec},
+    model::{EngineId, ImagePolicy, Name, PoolId, PoolSpec},
 };
 
 /// A change of a pool.
@@ -53,11 +53,18 @@ pub enum PoolCommand {
     CreateForImage {
         /// The id it gets.
         id: PoolId,
-        /// The image, followed by `#` and the digest if its agents record one.
+        /// The image key: the image, followed by its digest and its service if its agents have them.
         image: String,
     },
     /// Deletes an image pool. It is rejected if an agent needs it.
     DeleteUnused(PoolId),
+    /// Moves a project to another engine without its volumes, or forgets the engine of a project that has no containers.
+    MoveProject {
+        /// The project.
+        project: Name,
+        /// Its new engine, or `None` to forget it.
+        engine: Option<Name>,
+    },
 }
 
 impl PoolCommand {
@@ -66,6 +73,11 @@ impl PoolCommand {
         match self {
             Self::Create { spec, .. } | Self::Update { spec, .. } if spec.shm_bytes > 0 => 3,
             Self::SetImagePolicy { policy, .. } if policy.needs_v3() => 3,
+            Self::MoveProject { .. }
+            | Self::Step {
+                step: PoolStep::Prepared(_),
+                ..
+            } => 3,
             Self::Create { spec, .. } | Self::Update { spec, .. } if !spec.volumes.is_empty() => 2,
             Self::Step {
                 step: PoolStep::AddSuccessor { .. } | PoolStep::Replace(_) | PoolStep::Blocked(_),
@@ -122,4 +134,6 @@ pub enum PoolStep {
     Replace(u64),
     /// Records why no outdated container can be replaced.
     Blocked(String),
+    /// A container was created, and can start as soon as its predecessor releases their published port.
+    Prepared(u64),
 }

@@ -46,6 +46,16 @@ impl ReadBundle {
         };
         state.uploaded_image(pool)?.ids().map(file).collect()
     }
+
+    /// The archive that is unpacked in a pool's containers, if it has one and the managers have all of it.
+    pub(super) fn mounted_files(
+        &self,
+        state: &State,
+        pool: &Pool,
+    ) -> Option<BoxStream<'static, io::Result<Bytes>>> {
+        let bundle = state.usable_bundle(pool.container.as_ref()?.files?)?;
+        Some((self.0)(bundle.parts.clone()))
+    }
 }
 
 /// The SHA-256 in `sha256:HEX` or `name@sha256:HEX`.

@@ -220,13 +220,19 @@ impl PoolProgress {
                     }
                     seen.idle_since = is_empty.then(|| seen.idle_since.unwrap_or_else(Instant::now));
                     // The scheduler has had its turn by then, however short the pool's own time is.
-                    let idle = Duration::from_secs(pool.spec.idle_seconds.into()).max(AGAIN);
+                    let kept = if state.is_earlier_service(pool) {
+                        0
+                    } else {
+                        pool.spec.idle_seconds
+                    };
+                    let idle = Duration::from_secs(kept.into()).max(AGAIN);
                     let is_spare = spare > 0 && pool.successor != Some(number);
                     if is_spare && seen.idle_since.is_some_and(|since| since.elapsed() >= idle) {
                         spare -= 1;
                         steps.push(retire(true, &format!("`{}` has no agents", record.name)));
                     }
                 }
+                (false, _) if state.is_prepared(pool, number) => {}
                 (false, _) => job = Some(Job::Make(number)),
             }
             let is_due = seen.asked.is_none_or(|asked| asked.elapsed() >= AGAIN);
@@ -273,10 +279,9 @@ impl PoolProgress {
         let numbers = (pool.next..).take(count.max(1));
         let engines: Option<Vec<_>> = numbers.map(|number| state.engine_for(pool, number)).collect();
         let Some(engines) = engines else {
-            return trouble(
-                pool,
-                "none of the pool's engines is connected: run `quorate engine ls` to see why".into(),
-            );
+            let why = state.project_engine(pool).and_then(Result::err);
+            let none = "none of the pool's engines is connected: run `quorate engine ls` to see why";
+            return trouble(pool, why.unwrap_or_else(|| none.into()));
         };
         if adds_successor {
             let (number, engine) = (pool.next, *engines.first()?);

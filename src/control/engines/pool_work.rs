@@ -56,7 +56,7 @@ pub(in crate::control) struct Work {
     access: EngineAccess,
     unseal: Unseal,
     read_bundle: ReadBundle,
-    /// Held while an uploaded image is loaded into an engine.
+    /// Held while an uploaded image is loaded into an engine, or a network is created there.
     loads: BTreeMap<EngineId, Arc<Mutex<()>>>,
     /// The binary that keeps the containers of image pools running; `None` if adoption is disabled.
     program: Option<Arc<Program>>,
@@ -181,17 +181,44 @@ async fn carry_out(
                 Some(id) => engine.load(id, read_bundle.files_of(state, pool), turn).await?,
                 None => digest.clone(),
             };
-            let made = engine.make_with(pool, number, &image, login.as_ref(), program);
-            made.await.map(|()| None)
-        }
-        (Job::Remove(number), _) if pool.members.get(&number).is_some_and(|one| one.has_unsaved) => {
-            engine.keep(pool.id, &pool.member_name(number)).await?;
-            Ok(Some(PoolStep::Removed(number)))
+            if pool.container.is_none() {
+                let made = engine.make_with(pool, number, &image, login.as_ref(), program);
+                return made.await.map(|()| None);
+            }
+            let (name, home) = (pool.member_name(number), state.project_home(pool));
+            let network = home.map(|home| home.network.as_str());
+            if !engine
+                .create(pool, &name, &image, login.as_ref(), network)
+                .await?
+            {
+                return Ok(None);
+            }
+            if !pool.members.get(&number).is_some_and(|one| one.is_prepared) {
+                let files = read_bundle.mounted_files(state, pool);
+                engine.equip(pool, &name, network, files, turn).await?;
+                engine
+                    .install(pool, &name, &image, login.as_ref(), program)
+                    .await?;
+            }
+            if state.waits_for_port(pool, number) {
+                return Ok(Some(PoolStep::Prepared(number)));
+            }
+            engine.start(&name).await.map(|()| None)
         }
         (Job::Remove(number), _) => {
-            engine
-                .remove(pool.id, |name| pool.number_of(name) == Some(number))
-                .await?;
+            let member = pool.members.get(&number);
+            if member.is_some_and(|one| one.has_unsaved) {
+                engine.keep(pool.id, &pool.member_name(number)).await?;
+            } else {
+                let is_meant = |name: &str| pool.number_of(name) == Some(number);
+                engine.remove(pool.id, is_meant).await?;
+            }
+            if let (Some(member), Some(container), Some(home)) =
+                (member, &pool.container, state.project_home(pool))
+                && !state.has_project_on(&container.project, member.engine)
+            {
+                engine.remove_project_network(&home.network).await;
+            }
             Ok(Some(PoolStep::Removed(number)))
         }
         // What a later leader has added has a number that was not given yet in this state, however old that is.

@@ -39,6 +39,13 @@ impl Upload {
         self.append(name, header, content)
     }
 
+    /// Adds a symbolic link.
+    pub(super) fn link(&mut self, name: &str, target: &str) -> io::Result<()> {
+        let mut header = header(EntryType::Symlink, 0, 0o777, 0);
+        self.0
+            .append_link(&mut header, name.trim_start_matches('/'), target)
+    }
+
     /// Adds `program` as the last entry, and returns the whole archive.
     pub(super) async fn finish(
         mut self,

@@ -10,13 +10,13 @@ use super::{
 };
 use crate::{
     engine::connection::calls::Connection,
-    model::{ENTRY_POINT_FILE, EntryPoint, text::sanitize},
+    model::{ContainerSpec, ENTRY_POINT_FILE, EntryPoint, SECRETS_LINK, text::sanitize},
 };
 
 /// Where the binary is. Adoption replaces this file with its own copy.
 pub(in crate::engine) const BINARY: &str = "/.quorate/quorate";
 
-/// Copies the binary and the entry point of `image` into a container that was created from it.
+/// Copies the binary, the entry point of `image` and the links to secrets into a container that was created from it.
 ///
 /// # Errors
 /// Why the container cannot be started, for a person to act on.
@@ -25,6 +25,7 @@ pub(in crate::engine) async fn install(
     container: &str,
     image: &str,
     program: &Program,
+    settings: Option<&ContainerSpec>,
 ) -> Result<(), InsideError> {
     let image = connection.inspect_image(image).await?;
     let ours = program.machine();
@@ -43,6 +44,9 @@ pub(in crate::engine) async fn install(
         cmd: config.cmd.unwrap_or_default(),
     };
     let mut upload = Upload::new();
+    for (path, secret) in settings.into_iter().flat_map(|settings| &settings.secrets) {
+        upload.link(path, &format!("{SECRETS_LINK}/{secret}"))?;
+    }
     upload.directory("/.quorate/", 0o755, 0)?;
     upload.file(
         ENTRY_POINT_FILE,

@@ -229,7 +229,7 @@ pub(in crate::engine) struct Image {
     pub config: Option<ImageConfig>,
 }
 
-/// The default command of an image.
+/// The default command and the volumes of an image.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(in crate::engine) struct ImageConfig {
@@ -237,6 +237,8 @@ pub(in crate::engine) struct ImageConfig {
     pub entrypoint: Option<Vec<String>>,
     #[serde(deserialize_with = "few")]
     pub cmd: Option<Vec<String>>,
+    /// Its keys are the paths of `VOLUME`.
+    pub volumes: Option<std::collections::BTreeMap<String, serde::de::IgnoredAny>>,
 }
 
 /// Something happened.

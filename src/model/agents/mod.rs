@@ -3,6 +3,7 @@
 
 pub(super) mod agent;
 pub(super) mod constraints;
+pub(super) mod dependency;
 mod draining;
 pub(super) mod emergency;
 pub(super) mod health;
@@ -14,4 +15,5 @@ pub(super) mod rollout;
 pub(super) mod schedule;
 pub(super) mod sleep;
 pub(super) mod spec;
+mod spec_size;
 pub(super) mod spec_validation;

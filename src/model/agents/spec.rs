@@ -9,15 +9,12 @@ use utoipa::{
 };
 
 use crate::model::{
-    Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, DisconnectPolicy,
-    Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name, OutputPolicy, ProcessSignal,
-    Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy, UploadedImage,
+    Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, ContainerSpec,
+    Dependency, DisconnectPolicy, Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name,
+    OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy, UploadedImage,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
-
-/// The size that `bundles` adds to [`AgentSpec::bytes`].
-const BUNDLES_BYTES: u64 = 160;
 
 /// An agent's spec: what to run, and how.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -197,6 +194,14 @@ pub struct AgentSpec {
     /// When failed messages and timer firings are retried, and for how long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Box<RetryPolicy>>,
+    /// Gives each replica of an agent with an `image` its own container, with host names, volumes and published ports.
+    /// `quorate apply` sets this field for the services of a Compose file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<Box<ContainerSpec>>,
+    /// The agents that must be ready before a replica is placed or replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 32)]
+    pub depends_on: Vec<Dependency>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -251,7 +256,9 @@ named!(
         "autoscale",
         "expose",
         "drain_seconds",
-        "retry"
+        "retry",
+        "container",
+        "depends_on"
     ]
 );
 
@@ -280,50 +287,6 @@ pub(super) fn default_grace() -> u64 {
 }
 
 impl AgentSpec {
-    /// About how many bytes of memory it takes. Every version of this program must count the same for the same
-    /// spec, as the cluster's bound is decided by it: a field that is added counts from a cluster version on.
-    pub fn bytes(&self) -> u64 {
-        let text = |text: &str| (size_of::<String>() + text.len()) as u64;
-        let args: u64 = self.args.iter().map(|arg| text(arg)).sum();
-        let env: u64 = self.env.iter().map(|(key, value)| text(key) + text(value)).sum();
-        let labels: u64 = self
-            .labels
-            .iter()
-            .map(|(key, value)| text(key) + text(value))
-            .sum();
-        let fixed = [self.name.as_str(), &self.command, self.constraints.as_str()];
-        let fixed = fixed
-            .into_iter()
-            .chain(self.working_dir.as_deref())
-            .chain(self.user.as_deref())
-            .chain(self.image.as_deref())
-            .chain(
-                self.schedule
-                    .iter()
-                    .flat_map(|one| [one.cron.as_str(), &one.timezone]),
-            );
-        let inputs = self.configs.iter().chain(&self.secrets);
-        let inputs = inputs.flat_map(|one| [Some(one.name.as_str()), one.env.as_deref()]);
-        let affinities = self.affinity.iter().chain(&self.anti_affinity);
-        let affinities = affinities.flat_map(|one| [one.agent.as_deref(), Some(one.by.as_str())]);
-        let check = self
-            .health
-            .iter()
-            .flat_map(|check| check.command.iter().chain(&check.path));
-        let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
-        args + env
-            + self.exact_image_bytes()
-            + self.hub_bytes()
-            + self.expose.as_deref().map_or(0, Expose::bytes)
-            + self.bundles.as_ref().map_or(0, |_| BUNDLES_BYTES)
-            + labels
-            + fixed
-                .chain(more)
-                .chain(check.map(String::as_str))
-                .map(text)
-                .sum::<u64>()
-    }
-
     /// The cluster version that all it uses came with: before, an older manager would lose what it does not know.
     pub fn since(&self) -> u16 {
         #[cfg(feature = "planted")]
@@ -333,7 +296,7 @@ impl AgentSpec {
         if self.has_writable_code() || self.is_released() || self.has_exact_image() {
             return 3;
         }
-        if self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
+        if !self.depends_on.is_empty() || self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
             return 3;
         }
         let is_new_expose = self.expose.as_ref().is_some_and(|one| one.needs_v3());
@@ -358,7 +321,7 @@ impl AgentSpec {
 
     /// Whether runners before version 0.3 cannot run it.
     pub(crate) fn needs_runner_0_3(&self) -> bool {
-        self.checks_gateway_endpoint() || self.exposes_keys()
+        self.checks_gateway_endpoint() || self.exposes_keys() || self.container.is_some()
     }
 
     /// Whether its checkpoint is a directory that the runner saves.
@@ -387,6 +350,7 @@ impl AgentSpec {
             stop_grace_seconds: self.stop_grace_seconds,
             drain_seconds: self.drain_seconds,
             retry: self.retry.clone(),
+            depends_on: self.depends_on.clone(),
             update: self.update,
             checkpoint: self.checkpoint,
             handover: self.handover,

@@ -82,6 +82,12 @@ impl AgentSpec {
         }
         self.image.as_deref().map_or(Ok(()), image)?;
         self.check_exact_image()?;
+        self.check_container()?;
+        bounded("depends_on", self.depends_on.len(), MAX_LISTED)?;
+        rule(
+            self.depends_on.iter().all(|one| one.agent != self.name),
+            "`depends_on` names the agent itself",
+        )?;
         line("command", &self.command)?;
         arguments("args", &self.args)?;
         environment(&self.env)?;
@@ -222,15 +228,7 @@ impl PoolSpec {
         bounded("volumes", self.volumes.len(), MAX_LISTED)?;
         let mut targets = BTreeSet::new();
         for volume in &self.volumes {
-            line("volumes.target", &volume.target)?;
-            let parts: Vec<_> = volume.target.split('/').filter(|part| !part.is_empty()).collect();
-            rule(
-                volume.target.starts_with('/')
-                    && parts.first().is_some_and(|first| *first != ".quorate")
-                    && !parts.iter().any(|part| matches!(*part, "." | "..")),
-                "a volume's `target` must be an absolute path without `.` or `..`, other than `/` and outside `/.quorate`",
-            )?;
-            rule(targets.insert(parts), "two volumes have the same `target`")?;
+            mount_target(&volume.target, &mut targets)?;
             let Some(source) = &volume.source else { continue };
             line("volumes.source", source)?;
             let is_name = source.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -265,6 +263,22 @@ impl ImagePolicy {
         within("engines", self.engines.len() as u64, 1..=MAX_LISTED as u64)?;
         check_containers(self.max, self.idle_seconds, self.resources, &self.labels)
     }
+}
+
+/// Checks the path of a mount in a container, and adds it to those that were `seen`.
+pub(in crate::model) fn mount_target<'a>(
+    target: &'a str,
+    seen: &mut BTreeSet<Vec<&'a str>>,
+) -> Result<(), SpecError> {
+    line("volumes.target", target)?;
+    let parts: Vec<_> = target.split('/').filter(|part| !part.is_empty()).collect();
+    rule(
+        target.starts_with('/')
+            && parts.first().is_some_and(|first| *first != ".quorate")
+            && !parts.iter().any(|part| matches!(*part, "." | "..")),
+        "a volume's `target` must be an absolute path without `.` or `..`, other than `/` and outside `/.quorate`",
+    )?;
+    rule(seen.insert(parts), "two volumes have the same `target`")
 }
 
 fn image(image: &str) -> Result<(), SpecError> {
@@ -329,7 +343,7 @@ fn text(field: &'static str, value: &str) -> Result<(), SpecError> {
     }
 }
 
-fn line(field: &'static str, value: &str) -> Result<(), SpecError> {
+pub(in crate::model) fn line(field: &'static str, value: &str) -> Result<(), SpecError> {
     text(field, value)?;
     is_plain(value).then_some(()).ok_or(SpecError::NotPlain(field))
 }
@@ -351,7 +365,7 @@ pub(in crate::model) fn within(
     fits.then_some(()).ok_or(SpecError::Range { field, value, range })
 }
 
-fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
+pub(in crate::model) fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
     holds.then_some(()).ok_or(SpecError::Rule(words))
 }
 

@@ -1,13 +1,14 @@
 //! The exact image of a generation: the digest that its tag resolved to, or an image that was uploaded as bundles.
 //!
-//! Agents share an image pool only if both the name and the digest are equal. An *image key* holds the two in one string.
+//! Agents share an image pool only if both the name and the digest are equal, and they have no `container` settings. An
+//! *image key* identifies a pool: `IMAGE`, `IMAGE#DIGEST`, or `IMAGE#[DIGEST]#SERVICE`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentSpec, BlobId, BundleId, Container, PoolSpec, SpecError, agents::spec_validation::bounded,
-    encoding::named::named,
+    AgentSpec, BlobId, BundleId, Container, PoolSpec, SERVICE_LABEL, SpecError,
+    agents::spec_validation::bounded, encoding::named::named,
 };
 
 /// The label with the digest that an image pool and its containers are reserved for, if their agents record one.
@@ -20,7 +21,7 @@ pub(crate) const UPLOAD_REGISTRY: &str = "upload.invalid";
 pub(crate) const MAX_IMAGE_LAYERS: usize = 128;
 
 /// Separates the parts of an image key. No image reference contains it.
-const KEY_SEPARATOR: char = '#';
+const KEY_SEPARATOR: &str = "#";
 
 /// An image whose files are stored as bundles.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -97,17 +98,23 @@ pub(crate) fn registry_of(image: &str) -> &str {
     }
 }
 
-fn image_key(image: &str, digest: Option<&str>) -> String {
-    digest.map_or_else(
-        || image.to_owned(),
-        |digest| format!("{image}{KEY_SEPARATOR}{digest}"),
-    )
+fn image_key(image: &str, digest: Option<&str>, service: Option<&str>) -> String {
+    let key = [image, digest.unwrap_or_default(), service.unwrap_or_default()].join(KEY_SEPARATOR);
+    key.trim_end_matches(KEY_SEPARATOR).to_owned()
+}
+
+fn key_part(key: &str, at: usize) -> Option<&str> {
+    key.split(KEY_SEPARATOR).nth(at).filter(|part| !part.is_empty())
 }
 
 /// The name and the digest in an image key.
 pub(crate) fn split_image_key(key: &str) -> (&str, Option<&str>) {
-    key.split_once(KEY_SEPARATOR)
-        .map_or((key, None), |(image, digest)| (image, Some(digest)))
+    (key_part(key, 0).unwrap_or_default(), key_part(key, 1))
+}
+
+/// The value of [`SERVICE_LABEL`] in an image key.
+pub(crate) fn service_of_key(key: &str) -> Option<&str> {
+    key_part(key, 2)
 }
 
 /// Whether an image key names an uploaded image.
@@ -119,7 +126,8 @@ pub(crate) fn is_upload_key(key: &str) -> bool {
 impl AgentSpec {
     /// The image key of the pool that runs it.
     pub(crate) fn image_key(&self) -> Option<String> {
-        Some(image_key(self.image.as_deref()?, self.image_digest.as_deref()))
+        let (image, service) = (self.image.as_deref()?, self.service_id());
+        Some(image_key(image, self.image_digest.as_deref(), service.as_deref()))
     }
 
     /// Whether `image` is the name of the agent's own uploaded image.
@@ -128,10 +136,11 @@ impl AgentSpec {
         self.image == Some(UploadedImage::name_for(&self.name))
     }
 
-    /// All bundles that the managers must keep for it: those that its runner unpacks, and those of its image.
+    /// All bundles that the managers must keep for it: those that its runner unpacks, and those of its image and container.
     pub(crate) fn stored_bundle_ids(&self) -> impl Iterator<Item = BundleId> {
         self.bundle_ids()
             .chain(self.image_upload.iter().flat_map(|upload| upload.ids()))
+            .chain(self.container.iter().filter_map(|container| container.files))
     }
 
     /// The size that the digest and the upload add to [`Self::bytes`].
@@ -167,7 +176,8 @@ impl AgentSpec {
 impl PoolSpec {
     /// The image key of an image pool.
     pub(crate) fn image_key(&self) -> String {
-        image_key(&self.image, self.labels.get(IMAGE_DIGEST_LABEL))
+        let label = |key| self.labels.get(key);
+        image_key(&self.image, label(IMAGE_DIGEST_LABEL), label(SERVICE_LABEL))
     }
 }
 

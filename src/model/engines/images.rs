@@ -3,15 +3,19 @@
 //! Each image in use has one pool, which the leader creates from the policy and deletes when no agent needs it. Such an *image
 //! pool* and its containers have the label [`IMAGE_LABEL`], which no pool spec from the API may have.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::pool::is_zero;
 use crate::model::{
-    Container, IMAGE_DIGEST_LABEL, Labels, Name, NetworkName, POOL_LABEL, PoolId, PoolSpec, Resources,
-    Revision, SpecError, UploadPolicy, encoding::named::named, is_upload_key, registry_of, split_image_key,
+    Container, ContainerSpec, Grant, IMAGE_DIGEST_LABEL, Labels, Name, NetworkName, POOL_LABEL, PoolId,
+    PoolSpec, ProjectHome, Resources, Revision, SERVICE_LABEL, SpecError, UploadPolicy,
+    encoding::named::named, is_upload_key, registry_of, service_of_key, split_image_key,
 };
 
 /// The label whose value is the image that a pool and its containers are reserved for.
@@ -23,7 +27,7 @@ pub const MAX_IMAGE_PATTERNS: usize = 64;
 /// The maximum number of entries in [`ImagePolicy::registry_logins`].
 const MAX_REGISTRY_LOGINS: usize = 64;
 
-/// The maximum number of different images in the current specs of all agents.
+/// The maximum number of different images in the current specs of all agents that have no `container` settings.
 pub const MAX_IMAGES: usize = 50;
 
 /// The subcommand of `quorate` that is the first process of an image pool's container, and keeps it running.
@@ -76,6 +80,9 @@ pub struct ImagePolicy {
     /// The size of `/dev/shm` in each container, in bytes. Zero means the engine's default, usually 64 MiB.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub shm_bytes: u64,
+    /// What the `container` settings of agents, and so Compose files, may ask for.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub grants: BTreeSet<Grant>,
 }
 
 named!(
@@ -88,7 +95,8 @@ named!(
         "as_image_user",
         "uploads",
         "registry_logins",
-        "shm_bytes"
+        "shm_bytes",
+        "grants"
     ]
 );
 
@@ -112,6 +120,7 @@ impl Default for ImagePolicy {
             uploads: UploadPolicy::None,
             registry_logins: BTreeMap::new(),
             shm_bytes: 0,
+            grants: BTreeSet::new(),
         }
     }
 }
@@ -130,7 +139,14 @@ impl ImagePolicy {
 
     /// Whether it has a field that managers before cluster version 3 would lose.
     pub(crate) fn needs_v3(&self) -> bool {
-        !self.uploads.is_none() || !self.registry_logins.is_empty() || self.shm_bytes > 0
+        !self.uploads.is_none()
+            || !self.registry_logins.is_empty()
+            || self.shm_bytes > 0
+            || !self.grants.is_empty()
+    }
+
+    pub(crate) fn has_grant(&self, grant: Grant) -> bool {
+        self.grants.contains(&grant) || (grant == Grant::ImageUser && self.as_image_user)
     }
 
     pub(in crate::model) fn check_logins(&self) -> Result<(), SpecError> {
@@ -151,10 +167,23 @@ impl ImagePolicy {
 
     /// The spec of an image's pool. `image` may be followed by `#` and the digest that its agents record.
     pub fn pool_spec(&self, name: Name, image: &str) -> PoolSpec {
-        let (is_upload, (image, digest)) = (is_upload_key(image), split_image_key(image));
+        self.pool_spec_with(name, image, None)
+    }
+
+    /// The spec of the pool with this image key, whose agent may have `container` settings.
+    pub(crate) fn pool_spec_with(
+        &self,
+        name: Name,
+        key: &str,
+        container: Option<&ContainerSpec>,
+    ) -> PoolSpec {
+        let (is_upload, (image, digest)) = (is_upload_key(key), split_image_key(key));
         let labels = self.labels.iter().chain([(IMAGE_LABEL, image)]);
         let labels = labels.chain(digest.map(|digest| (IMAGE_DIGEST_LABEL, digest)));
-        let as_image_user = self.as_image_user || (is_upload && self.uploads == UploadPolicy::AsImageUser);
+        let labels = labels.chain(service_of_key(key).map(|service| (SERVICE_LABEL, service)));
+        let as_image_user = self.as_image_user
+            || (is_upload && self.uploads == UploadPolicy::AsImageUser)
+            || container.is_some_and(|container| container.as_image_user);
         // Always set, because the runner would otherwise inherit it from the image's `ENV`.
         let separation = if as_image_user { "none" } else { "users" };
         PoolSpec {
@@ -214,9 +243,12 @@ pub struct ImageSettings {
     pub policy: Option<Arc<ImagePolicy>>,
     /// The revision of its last change.
     pub version: Revision,
+    /// The engines of the projects that have containers or volumes.
+    #[serde(default)]
+    pub projects: Arc<BTreeMap<Name, ProjectHome>>,
 }
 
-named!(ImageSettings, omit & ["policy"]);
+named!(ImageSettings, omit & ["policy", "projects"]);
 
 impl PoolSpec {
     /// Whether Quorate manages this pool for the agents that name its image.

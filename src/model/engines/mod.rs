@@ -9,3 +9,5 @@ pub(super) mod exact_image;
 pub(super) mod images;
 pub(super) mod network;
 pub(super) mod pool;
+pub(super) mod project;
+pub(super) mod service;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    EngineId, HostInfo, Labels, Name, NetworkName, Resources, Revision, Timestamp, encoding::named::named,
-    primitives::id::typed_id,
+    ContainerSpec, EngineId, HostInfo, Labels, Name, NetworkName, Resources, Revision, Timestamp,
+    encoding::named::named, primitives::id::typed_id,
 };
 
 typed_id!(
@@ -172,9 +172,15 @@ pub struct PoolMember {
     /// Whether it died with unsaved state directories, so that it is renamed instead of removed.
     #[serde(default)]
     pub has_unsaved: bool,
+    /// Whether it was created but not started, because an earlier container of its agent had its published port.
+    #[serde(default)]
+    pub is_prepared: bool,
 }
 
-named!(PoolMember, omit & ["leaving", "outdated", "has_unsaved"]);
+named!(
+    PoolMember,
+    omit & ["leaving", "outdated", "has_unsaved", "is_prepared"]
+);
 
 /// A pool in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,11 +212,14 @@ pub struct Pool {
     /// The container that was added to replace an outdated one, until that one is retired. It may exceed `max`.
     #[serde(default)]
     pub successor: Option<u64>,
+    /// The settings of the agent that has this image pool to itself.
+    #[serde(default)]
+    pub container: Option<Arc<ContainerSpec>>,
 }
 
 named!(
     Pool,
-    omit & ["digest", "found", "trouble", "deleted", "successor"]
+    omit & ["digest", "found", "trouble", "deleted", "successor", "container"]
 );
 
 impl Pool {

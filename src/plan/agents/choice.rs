@@ -39,6 +39,7 @@ pub(super) fn is_particular(agent: &Agent) -> bool {
     spec.strategy == Strategy::Affinity
         || !spread_keys(spec).is_empty()
         || spec.needs_new_runner()
+        || !spec.depends_on.is_empty()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
         || agent.replicas.iter().any(|replica| replica.moves > 0)
 }
@@ -128,6 +129,7 @@ impl<'a> Choice<'a> {
         &self,
         which: impl Fn(ContainerId) -> bool,
     ) -> Result<ContainerId, Arc<str>> {
+        self.applicant.dependencies().map_err(|why| why.to_string())?;
         let mut refusals = FilterSummary::default();
         let containers = self.state.containers(None).filter(|one| which(one.id));
         let fitting = containers.filter_map(|container| {

@@ -270,6 +270,7 @@ impl Planner {
             return agents.into_iter().for_each(|id| self.enter(state, id));
         };
         let changes = state.changes_since(&older);
+        let agents_changed = !changes.agents.is_empty();
         for id in changes.agents {
             if let Some(agent) = older.agent(id)
                 && let Some(line) = self.lines.get_mut(&LineKey::of(agent))
@@ -303,7 +304,9 @@ impl Planner {
                 if key.tier.by_class {
                     offers.iter().any(could_take)
                 } else {
+                    let agent = key.agent.and_then(|id| state.agent(id));
                     company_changed
+                        || (agents_changed && agent.is_some_and(|one| !one.spec.depends_on.is_empty()))
                 }
             };
             line.sleeps = line.sleeps && !wakes();

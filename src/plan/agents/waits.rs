@@ -57,7 +57,10 @@ impl<'a> Waits<'a> {
     /// Why a replica of this agent would wait now.
     pub fn of(&mut self, agent: &'a Agent) -> Wait {
         let spec = &agent.spec;
-        let company = spec.anti_affinity.len() + spec.ports.len();
+        let company = spec.anti_affinity.len()
+            + spec.ports.len()
+            + spec.depends_on.len()
+            + usize::from(spec.container.is_some());
         let shared = (company == 0).then(|| Needs::of(spec));
         if let Some(known) = shared.and_then(|needs| self.known.get(&needs)) {
             return known.clone();
@@ -78,6 +81,10 @@ impl<'a> Waits<'a> {
             FeasibilityChecker::of(self.state, agent),
             FilterSummary::default(),
         );
+        if let Err(why) = applicant.dependencies() {
+            let (why, remedy) = (why.to_string().into(), why.remedy());
+            return Wait::Refused { why, remedy };
+        }
         for container in self.state.containers(None) {
             match applicant.check(container) {
                 Ok(()) => return Wait::Fits,

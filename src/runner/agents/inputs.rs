@@ -7,14 +7,14 @@ use std::{
     io::{self, Write},
     os::unix::{
         ffi::OsStrExt,
-        fs::{OpenOptionsExt, fchown},
+        fs::{OpenOptionsExt, PermissionsExt, fchown, symlink},
     },
     path::PathBuf,
 };
 
 use super::dirs::passable;
 use crate::{
-    model::{AgentSpec, InputKey, InputValue},
+    model::{AgentSpec, InputKey, InputValue, SECRETS_LINK},
     runner::isolation::account::Account,
 };
 
@@ -30,6 +30,8 @@ pub(in crate::runner) struct InputFiles {
     pub dir: PathBuf,
     pub in_memory: bool,
     pub owner: Option<Account>,
+    /// Whether the agent has the container to itself, and all users there may read its secrets.
+    pub is_shared: bool,
 }
 
 impl InputFiles {
@@ -61,6 +63,12 @@ impl InputFiles {
                 ));
             }
         }
+        if self.is_shared {
+            // The link of an earlier placement is replaced. Creating the new one reports any real problem.
+            let _ = fs::remove_file(SECRETS_LINK);
+            symlink(self.dir.join(SECRETS), SECRETS_LINK)
+                .map_err(|error| format!("cannot create {SECRETS_LINK}: {error}"))?;
+        }
         Ok(())
     }
 
@@ -85,6 +93,9 @@ impl InputFiles {
             .mode(0o400)
             .open(&new)?;
         file.write_all(&value.bytes)?;
+        if self.is_shared {
+            file.set_permissions(fs::Permissions::from_mode(0o444))?;
+        }
         fchown(
             &file,
             self.owner.map(|owner| owner.user),

@@ -62,6 +62,13 @@ impl Inherited {
 
     /// The image's `WORKDIR`, if a spec runs the image's default command. That command was written for it, and not for a bundle.
     pub(in crate::runner) fn dir_of_default_command(&self, spec: &AgentSpec) -> Option<PathBuf> {
+        // As in Docker. A program that changes its user could not enter the agent's own directory.
+        if spec.working_dir.is_none()
+            && spec.bundles.is_none()
+            && spec.container.as_ref().is_some_and(|one| one.as_image_user)
+        {
+            return Some(self.dir.clone().unwrap_or_else(|| "/".into()));
+        }
         let is_default = spec.command.is_empty() && spec.args.is_empty() && spec.working_dir.is_none();
         // A generation from before version 0.3 has no digest, and keeps running in its bundle.
         self.dir

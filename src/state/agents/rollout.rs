@@ -34,6 +34,8 @@ enum Step {
     HandOver(Vec<Arc<Placement>>),
     /// Records why the next replica is left running, or that the obstacle is gone.
     NoteObstacle(Option<String>),
+    /// Restarts the deadline, which does not cover the time of a job that the agent waits for.
+    Extend,
     Finish,
     Fail(String),
 }
@@ -206,6 +208,7 @@ impl State {
             Step::Prefetch(placements) => self.ask_to_prefetch(agent, &rollout, &placements),
             Step::Replace(placements) => placements.iter().for_each(|one| self.replace_outdated(one)),
             Step::HandOver(_) => return,
+            Step::Extend => {}
             Step::Finish if rolling => {
                 // A restart has no new generation to try.
                 let is_new = agent
@@ -337,6 +340,10 @@ impl State {
         }
         if unhealthy.is_empty() && old.is_empty() {
             return Some(Step::Finish);
+        }
+        let waited = now.since(rollout.stepped_at).as_secs();
+        if waited > deadline(agent, rollout) / 2 && self.awaits_running_job(agent) {
+            return Some(Step::Extend);
         }
         if let Some(step) = self.prefetch_step(agent, rollout) {
             return Some(step);

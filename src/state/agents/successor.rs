@@ -44,6 +44,12 @@ impl State {
         {
             return Some((0, format!("{key} does not exist")));
         }
+        if let Err(why) = FeasibilityChecker::of(self, agent).dependencies() {
+            return Some((0, why.to_string()));
+        }
+        if self.has_prepared_container(&agent.spec) && !outdated.iter().any(|old| self.is_unsaved(old)) {
+            return None;
+        }
         // Replicas that have been stopped already get their room first.
         let mut trial = self.at(now);
         for placement in self.placements_of(agent.id).filter(|one| one.leaving) {

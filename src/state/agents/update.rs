@@ -12,7 +12,10 @@ use super::{
 };
 use crate::{
     command::{AgentEdit, Outcome, Rejection},
-    model::{Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, PastSpec, Placement},
+    model::{
+        Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, ONE_REPLICA, PastSpec,
+        Placement,
+    },
     state::{Decision, State},
 };
 
@@ -127,6 +130,9 @@ impl State {
                 "agent `{}` has keys, so it must stay keyed: keep `keyed = true`, or delete its keys and their messages first",
                 spec.name
             )));
+        }
+        if spec.replicas > 1 && spec.has_host_port() {
+            return Err(Rejection::Busy(ONE_REPLICA.into()));
         }
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;
         self.room_for_spec(0, spec.bytes())

@@ -9,13 +9,21 @@ use std::sync::Arc;
 use crate::{
     command::{Outcome, Precondition, Rejection},
     model::{
-        Agent, AgentSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES, Pool, PoolId,
-        image_pool_name, is_upload_key, repository, split_image_key,
+        Agent, AgentSpec, ContainerSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES, Pool,
+        PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key, split_image_key,
     },
     state::{Decision, Index, State, cluster::quota::MAX_POOLS},
 };
 
+/// The most agents with `container` settings. Each needs a pool, and a second one during an update.
+const MAX_SERVICES: usize = 200;
+
 impl State {
+    /// The most pools. Version 3 has room for the agents that need one each.
+    pub(super) fn max_pools(&self) -> usize {
+        MAX_POOLS + if self.is_v3() { MAX_SERVICES } else { 0 }
+    }
+
     pub(super) fn set_image_policy(
         &mut self,
         policy: &Arc<ImagePolicy>,
@@ -26,12 +34,13 @@ impl State {
         if self.images.policy.as_ref() == Some(policy) {
             return Ok(Outcome::Done);
         }
-        self.images = ImageSettings {
-            policy: Some(policy.clone()),
-            version: self.revision,
-        };
+        (self.images.policy, self.images.version) = (Some(policy.clone()), self.revision);
         for pool in self.image_pools().cloned().collect::<Vec<_>>() {
-            let spec = policy.pool_spec(pool.spec.name.clone(), &pool.spec.image_key());
+            let spec = policy.pool_spec_with(
+                pool.spec.name.clone(),
+                &pool.spec.image_key(),
+                pool.container.as_deref(),
+            );
             self.update_pool((*pool).clone(), Arc::new(spec));
         }
         Ok(Outcome::Done)
@@ -41,13 +50,15 @@ impl State {
         let (image, digest) = split_image_key(key);
         let is_needed = self.images_without_pool().any(|one| one == key);
         let policy = self.images.policy.as_ref().filter(|_| is_needed);
-        let Some((policy, name)) = policy.zip(image_pool_name(id, image)) else {
+        let stem = service_of_key(key).unwrap_or(image);
+        let Some((policy, name)) = policy.zip(image_pool_name(id, stem)) else {
             return Err(Rejection::Busy(format!("image `{image}` needs no new pool")));
         };
-        let spec = Arc::new(policy.pool_spec(name, key));
+        let container = self.container_for(key).cloned().map(Arc::new);
+        let spec = Arc::new(policy.pool_spec_with(name, key, container.as_deref()));
         self.has_room_for_pool(id, &spec)?;
         let digest = digest.map(|digest| format!("{}@{digest}", repository(image)));
-        self.create_pool(id, &spec, digest)
+        self.create_pool(id, &spec, digest, container)
     }
 
     pub(super) fn delete_unused_pool(&mut self, id: PoolId) -> Decision {
@@ -63,23 +74,54 @@ impl State {
         let Some(image) = &spec.image_key() else {
             return Ok(());
         };
-        if let Some(why) = self.image_refusal(image) {
+        if let Some(why) = self.refusal(image, spec.container.as_deref()) {
             return Err(Rejection::Busy(why));
         }
-        let users = &self.index.image_users;
+        let (users, is_service) = (&self.index.image_users, spec.container.is_some());
+        let alike = |key: &&String| service_of_key(key).is_some() == is_service;
         let earlier = self
             .find_agent(&spec.name)
-            .and_then(|known| users.get(&known.spec.image_key()?));
+            .and_then(|known| known.spec.image_key());
+        let earlier = earlier.as_ref().filter(alike).and_then(|key| users.get(key));
         let frees_one = self.is_v3() && earlier.is_some_and(|agents| agents.len() == 1);
-        if users.len() >= MAX_IMAGES && !users.contains_key(image) && !frees_one {
-            return Err(Rejection::Quota(format!(
-                "the cluster has reached its limit of {MAX_IMAGES} different images: remove the agents of one first"
-            )));
+        let limit = if is_service { MAX_SERVICES } else { MAX_IMAGES };
+        if users.keys().filter(alike).count() < limit || users.contains_key(image) || frees_one {
+            return Ok(());
         }
-        Ok(())
+        Err(Rejection::Quota(match is_service {
+            true => format!(
+                "the cluster has reached its limit of {limit} agents with their own containers: remove one first"
+            ),
+            false => format!(
+                "the cluster has reached its limit of {limit} different images: remove the agents of one first"
+            ),
+        }))
+    }
+
+    /// The `container` settings in an image key that a current spec or a pool has.
+    fn container_for(&self, key: &str) -> Option<&ContainerSpec> {
+        service_of_key(key)?;
+        match self.index.image_users.get(key) {
+            Some(users) => self.agent(*users.get_min()?)?.spec.container.as_deref(),
+            None => self.image_pool(key)?.container.as_deref(),
+        }
     }
 
     fn image_refusal(&self, key: &str) -> Option<String> {
+        self.refusal(key, self.container_for(key))
+    }
+
+    /// Why the policy does not allow an image with these settings.
+    fn refusal(&self, key: &str, container: Option<&ContainerSpec>) -> Option<String> {
+        let mut needed = container.into_iter().flat_map(ContainerSpec::needed_grants);
+        if let Some(policy) = &self.images.policy
+            && let Some(grant) = needed.find(|grant| !policy.has_grant(*grant))
+        {
+            return Some(format!(
+                "`container` needs the grant `{0}`: an admin can give it with `quorate pool images --grant {0}`",
+                grant.as_str()
+            ));
+        }
         if is_upload_key(key) {
             let policy = self.images.policy.as_ref();
             return policy.is_none_or(|policy| policy.uploads.is_none()).then(|| {
@@ -111,9 +153,14 @@ impl State {
     }
 
     pub(crate) fn image_pool(&self, key: &str) -> Option<&Arc<Pool>> {
-        let wanted = split_image_key(key);
-        self.image_pools()
-            .find(|pool| (pool.spec.image.as_str(), pool.spec.labels.get(IMAGE_DIGEST_LABEL)) == wanted)
+        let wanted = (split_image_key(key), service_of_key(key));
+        self.image_pools().find(|pool| {
+            let label = |key| pool.spec.labels.get(key);
+            (
+                (pool.spec.image.as_str(), label(IMAGE_DIGEST_LABEL)),
+                label(SERVICE_LABEL),
+            ) == wanted
+        })
     }
 
     /// The uploaded image of a pool, from the spec of its agent.
@@ -128,7 +175,7 @@ impl State {
         let images = self.index.image_users.keys().map(String::as_str);
         images
             .filter(|image| self.image_pool(image).is_none() && self.image_refusal(image).is_none())
-            .take(MAX_POOLS.saturating_sub(self.pools.len()))
+            .take(self.max_pools().saturating_sub(self.pools.len()))
     }
 
     /// The image pools that no current spec names, and in which no replica of an earlier generation still runs.
@@ -141,6 +188,11 @@ impl State {
             !self.index.image_users.contains_key(&pool.spec.image_key())
                 && containers.all(|one| self.is_idle(one.id))
         })
+    }
+
+    /// Whether a pool belongs to earlier `container` settings, so that no new replica will use it.
+    pub(crate) fn is_earlier_service(&self, pool: &Pool) -> bool {
+        pool.container.is_some() && !self.index.image_users.contains_key(&pool.spec.image_key())
     }
 
     /// Whether the policy lets a pool create containers. It does not restrict an admin's own pools.
@@ -173,10 +225,11 @@ impl State {
         }
         let (image, _) = split_image_key(key);
         let Some(pool) = self.image_pool(key) else {
-            return Some(match self.pools.len() < MAX_POOLS {
+            return Some(match self.pools.len() < self.max_pools() {
                 true => format!("a pool is being created for image `{image}`"),
                 false => format!(
-                    "image `{image}` needs a pool, but the cluster is at its limit of {MAX_POOLS} pools"
+                    "image `{image}` needs a pool, but the cluster is at its limit of {} pools",
+                    self.max_pools()
                 ),
             });
         };

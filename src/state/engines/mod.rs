@@ -8,3 +8,4 @@ mod images;
 pub(super) mod locate;
 pub(super) mod observe;
 pub(super) mod pool;
+mod projects;

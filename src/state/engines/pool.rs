@@ -8,18 +8,18 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
-        Container, ContainerId, ContainerState, Engine, EngineId, EngineRef, EngineState, EventType,
-        HostInfo, Labels, Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Placement,
+        Container, ContainerId, ContainerSpec, ContainerState, Engine, EngineId, EngineRef, EngineState,
+        EventType, HostInfo, Labels, Name, ObjectKind, ObservedContainer, OnDeadline, POOL_LABEL, Placement,
         PlacementRole, Pool, PoolId, PoolMember, PoolSpec, Resources, Subject,
     },
     state::{
         Decision, State,
-        cluster::quota::{MAX_POOLS, bounded, room},
+        cluster::quota::{bounded, room},
     },
 };
 
 /// How long the replicas in a container that is given up have to move, before they are stopped.
-const DRAINED_WITHIN: Duration = Duration::from_secs(120);
+pub(super) const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 
 /// The same for a container that is replaced. Nothing is urgent then, so the replicas' budgets get more time.
 const REPLACED_WITHIN: Duration = Duration::from_secs(3600);
@@ -30,7 +30,7 @@ impl State {
             PoolCommand::Create { id, spec } => {
                 self.has_room_for_pool(*id, spec)?;
                 self.knows_engines(&spec.engines)?;
-                return self.create_pool(*id, spec, None);
+                return self.create_pool(*id, spec, None, None);
             }
             PoolCommand::Update { id, spec, condition } => {
                 let pool = self.pool_to_change(*id, condition)?;
@@ -58,6 +58,9 @@ impl State {
             }
             PoolCommand::CreateForImage { id, image } => return self.create_image_pool(*id, image),
             PoolCommand::DeleteUnused(id) => return self.delete_unused_pool(*id),
+            PoolCommand::MoveProject { project, engine } => {
+                return self.move_project(project, engine.as_ref());
+            }
             PoolCommand::Step { id, step } => {
                 let mut pool = self.pool_to_change(*id, &Precondition::Any)?;
                 self.step_pool(&mut pool, step)?;
@@ -68,7 +71,7 @@ impl State {
     }
 
     pub(super) fn has_room_for_pool(&self, id: PoolId, spec: &PoolSpec) -> Result<(), Rejection> {
-        room(self.pools.len(), MAX_POOLS, ObjectKind::Pool)?;
+        room(self.pools.len(), self.max_pools(), ObjectKind::Pool)?;
         if self.pools.contains_key(&id) || self.pools().any(|pool| pool.spec.name == spec.name) {
             return Err(Rejection::Exists {
                 kind: ObjectKind::Pool,
@@ -84,6 +87,7 @@ impl State {
         id: PoolId,
         spec: &Arc<PoolSpec>,
         digest: Option<String>,
+        container: Option<Arc<ContainerSpec>>,
     ) -> Decision {
         self.put_pool(Pool {
             id,
@@ -98,6 +102,7 @@ impl State {
             version: 0,
             created_at: self.now,
             successor: None,
+            container,
         });
         Ok(Outcome::PoolCreated(id))
     }
@@ -146,7 +151,7 @@ impl State {
     }
 
     /// Gives a container up. Its record is dropped if it is empty; otherwise it is drained, by force after `within`.
-    fn retire(&mut self, pool: &mut Pool, number: u64, reason: &str, within: Duration) {
+    pub(super) fn retire(&mut self, pool: &mut Pool, number: u64, reason: &str, within: Duration) {
         let (record, is_outdated) = (
             self.pool_container(pool, number).cloned(),
             pool.is_outdated(number),
@@ -247,6 +252,7 @@ impl State {
                 holds(
                     *first == pool.next && engines.len() <= self.pool_room(pool) && engines.iter().all(given),
                 )?;
+                holds(self.settle_project(pool, engines))?;
                 engines.iter().for_each(|engine| add_member(pool, *engine));
                 pool.reason = bounded(reason);
             }
@@ -256,11 +262,16 @@ impl State {
                     .is_none_or(|one| self.is_idle(one.id));
                 let is_spare = is_empty && pool.staying().count() > pool.spec.min as usize;
                 holds(pool.members.contains_key(number) && (is_spare || !idle))?;
-                self.retire(pool, *number, reason, DRAINED_WITHIN);
+                // A prepared container cannot take the replica before this one is gone.
+                let within = self
+                    .prepared_member(pool)
+                    .map_or(DRAINED_WITHIN, |_| Duration::ZERO);
+                self.retire(pool, *number, reason, within);
             }
             PoolStep::AddSuccessor { number, engine } => {
                 let is_given = self.engines_of(pool).any(|one| one.id == *engine);
                 holds(*number == pool.next && is_given && self.needs_successor(pool))?;
+                holds(self.settle_project(pool, &[*engine]))?;
                 pool.successor = Some(pool.next);
                 add_member(pool, *engine);
                 let left = pool.outdated().count();
@@ -274,6 +285,12 @@ impl State {
             PoolStep::Blocked(why) => {
                 holds((pool.successor.is_some() || pool.has_extra()) && !pool.deleted)?;
                 pool.reason = bounded(why);
+            }
+            PoolStep::Prepared(number) => {
+                holds(pool.members.contains_key(number))?;
+                pool.members
+                    .entry(*number)
+                    .and_modify(|member| member.is_prepared = true);
             }
             PoolStep::Removed(number) => {
                 holds(pool.members.get(number).is_some_and(|member| member.leaving))?;
@@ -297,9 +314,10 @@ impl State {
                 .all(|one| self.is_v2() && one.is_terminal() && !self.index.crashed.contains(&one.replica))
     }
 
-    fn put_pool(&mut self, mut pool: Pool) {
+    pub(super) fn put_pool(&mut self, mut pool: Pool) {
         if pool.deleted && pool.members.is_empty() {
             self.pools.remove(&pool.id);
+            self.forget_unused_project(&pool);
         } else if self.pools.get(&pool.id).is_none_or(|known| **known != pool) {
             pool.version = self.revision;
             self.pools.insert(pool.id, Arc::new(pool));
@@ -368,8 +386,11 @@ impl State {
         }
     }
 
-    /// The engine that a new container of a pool is made on. Those that are connected take turns.
+    /// The engine for a pool's new container: that of its project, or else each connected engine in turn.
     pub fn engine_for(&self, pool: &Pool, number: u64) -> Option<EngineId> {
+        if let Some(chosen) = self.project_engine(pool) {
+            return chosen.ok();
+        }
         let engines = self
             .engines_of(pool)
             .filter(|engine| engine.state == EngineState::Connected);
@@ -405,6 +426,7 @@ fn add_member(pool: &mut Pool, engine: EngineId) {
         leaving: false,
         outdated: false,
         has_unsaved: false,
+        is_prepared: false,
     };
     pool.members.insert(pool.next, member);
     pool.next += 1;

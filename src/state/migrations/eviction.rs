@@ -28,8 +28,8 @@ impl State {
         let may_overlap = self
             .spec_of(placement)
             .is_some_and(|spec| spec.serves_beside_successor());
-        self.hands_over(placement)
-            || may_overlap && self.starts_successor_first(agent) && self.is_healthy(placement)
+        let starts_first = may_overlap && self.starts_successor_first(agent) && self.is_healthy(placement);
+        !agent.spec.has_host_port() && (self.hands_over(placement) || starts_first)
     }
 
     /// Whether [`Self::giving_way`] may have something, now or when time has passed.

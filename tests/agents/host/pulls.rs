@@ -88,6 +88,7 @@ async fn a_pinned_image_that_lost_its_name_is_found_by_id() {
         version: 1,
         created_at: Timestamp(0),
         successor: None,
+        container: None,
     };
     let id = docker(&["inspect", "--format={{.Id}}", fixture.stage.image()]).unwrap();
     // The containerd image store reports this digest for a local image.

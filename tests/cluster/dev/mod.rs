@@ -1,5 +1,6 @@
 //! `quorate dev` and `quorate demo`, as people and scripts use them.
 
+mod compose;
 mod manual;
 
 use std::{

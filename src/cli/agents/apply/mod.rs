@@ -1,21 +1,24 @@
 //! `quorate apply` and `quorate diff`: files with several agents and configs, and Compose files.
 //!
-//! All files are read and checked before anything is sent. The objects are then changed one by one, the configs first, so a
+//! All files are read and checked before anything is sent. The objects are then changed one by one, configs and secrets first, so a
 //! failure may leave a part done; the same command does the rest. Nothing is ever removed, and an agent keeps its uploaded
 //! code unless its spec sets `bundles`.
 
 mod bundles;
+mod diff;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
+use bytes::Bytes;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(in crate::cli) use self::diff::diff;
 use super::{
     Replacement, documents,
     goal::Goal,
@@ -28,12 +31,12 @@ use crate::{
         access::token::lifetime,
         args::input,
         compose::{
-            self, ComposeArgs,
+            self, ComposeArgs, Services,
             env_file::{self, Syntax},
             is_compose,
             variables::{Pairs, Variables},
         },
-        output::error::FAILED,
+        output::all_pages,
     },
     client::{AgentAction, Client, ClientError, Condition, Page},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision, text::escaped},
@@ -95,10 +98,14 @@ fn plain_text() -> String {
 
 enum Object {
     Config(Config),
+    /// A secret of a Compose project.
+    Secret(Name, Bytes),
     Agent {
         spec: Box<AgentSpec>,
         /// Whether an existing agent keeps the code that `quorate deploy` uploaded.
         keeps_bundles: bool,
+        /// The length of its longest chain of dependencies.
+        wave: usize,
     },
 }
 
@@ -153,7 +160,11 @@ fn objects(
             None => Fields::of(agent, source)?,
         };
         let spec = Box::new(fields.named(None)?);
-        all.push(Object::Agent { spec, keeps_bundles });
+        all.push(Object::Agent {
+            spec,
+            keeps_bundles,
+            wave: 0,
+        });
     }
     Ok(all)
 }
@@ -185,8 +196,28 @@ impl Files {
         Ok(variables)
     }
 
-    /// All objects, the configs first: an agent waits for a config that it names.
-    fn read(&self) -> Result<Vec<Object>, CliError> {
+    /// All objects, each after those that it waits for. With `uploads`, the images and files of services are sent to the cluster.
+    async fn prepare(&self, client: &Client, uploads: bool) -> Result<Vec<Object>, CliError> {
+        let (mut all, services) = self.read()?;
+        let project = Box::pin(self.compose.prepare(client, services, uploads)).await?;
+        all.extend(
+            project
+                .secrets
+                .into_iter()
+                .map(|(name, value)| Object::Secret(name, value)),
+        );
+        // The code of a service is its image.
+        all.extend(project.agents.into_iter().map(|(spec, wave)| Object::Agent {
+            spec: Box::new(spec),
+            keeps_bundles: false,
+            wave,
+        }));
+        all.sort_by_key(|object| matches!(object, Object::Agent { .. }));
+        Ok(all)
+    }
+
+    /// The objects of the spec files, and the services of the Compose files.
+    fn read(&self) -> Result<(Vec<Object>, Services), CliError> {
         input::check_one_stdin(self.file.iter().chain(&self.env_file))?;
         let (mut spec_files, mut project) = (Vec::new(), Vec::new());
         for path in &self.file {
@@ -201,16 +232,12 @@ impl Files {
         for (path, specs) in spec_files {
             all.extend(objects(path, specs, self.interpolate.then_some(&mut variables))?);
         }
-        // The code of a service is its image.
-        let services = self.compose.agents(project, &mut variables)?.into_iter();
-        all.extend(services.map(|spec| Object::Agent {
-            spec: Box::new(spec),
-            keeps_bundles: false,
-        }));
+        let services = self.compose.services(project, &mut variables)?;
         let mut seen = BTreeSet::new();
         if let Some((kind, name)) = all
             .iter()
             .map(Object::called)
+            .chain(services.names().map(|name| ("agent", name)))
             .find(|called| !seen.insert(*called))
         {
             return Err(CliError::usage(
@@ -218,8 +245,7 @@ impl Files {
                 "remove one of the definitions",
             ));
         }
-        all.sort_by_key(|object| matches!(object, Object::Agent { .. }));
-        Ok(all)
+        Ok((all, services))
     }
 }
 
@@ -227,6 +253,7 @@ impl Object {
     fn called(&self) -> (&'static str, &Name) {
         match self {
             Self::Config(config) => ("config", &config.name),
+            Self::Secret(name, _) => ("secret", name),
             Self::Agent { spec, .. } => ("agent", &spec.name),
         }
     }
@@ -234,6 +261,7 @@ impl Object {
     fn wanted(&self) -> Value {
         match self {
             Self::Config(config) => json!(config),
+            Self::Secret(name, _) => json!({"name": name}),
             Self::Agent { spec, .. } => json!(spec),
         }
     }
@@ -241,7 +269,20 @@ impl Object {
     /// The object in the cluster, if it exists, and what is to replace it.
     async fn found(&self, client: &Client) -> Result<Option<Replacement>, ClientError> {
         match self {
-            Self::Agent { spec, keeps_bundles } => {
+            // A secret cannot be read back, so only its existence is compared.
+            Self::Secret(name, _) => {
+                let all = all_pages(Page::default(), async |page: &Page| client.secrets(page).await).await?;
+                let found = all.items.into_iter().find(|one| one.name == *name);
+                let (current, wanted) = (self.wanted(), self.wanted());
+                Ok(found.map(|found| Replacement {
+                    current,
+                    wanted,
+                    version: found.version,
+                }))
+            }
+            Self::Agent {
+                spec, keeps_bundles, ..
+            } => {
                 let mut found = Replacement::of(client, spec).await?;
                 if let Some(found) = found.as_mut().filter(|_| *keeps_bundles) {
                     bundles::keep_bundles(found);
@@ -277,6 +318,12 @@ impl Object {
                     .await?
                     .version
             }
+            (Self::Secret(name, value), _) => {
+                client
+                    .put_secret(name, value.clone(), Condition::Any)
+                    .await?
+                    .revision
+            }
             (Self::Agent { spec, .. }, Some(found)) => {
                 client
                     .change_agent(&spec.name, AgentAction::UpdateJson(&found.wanted), Condition::Any)
@@ -289,16 +336,21 @@ impl Object {
 }
 
 pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(), CliError> {
-    let (client, mut agents) = (&context.client, Vec::new());
-    for object in asked.files.read()? {
+    let (client, mut agents) = (&context.client, BTreeMap::<usize, Vec<_>>::new());
+    for object in asked.files.prepare(client, !asked.dry_run).await? {
         let (kind, name) = object.called();
         let found = object.found(client).await?;
+        // Storing the same value again restarts nothing.
+        let is_secret = matches!(object, Object::Secret(..));
         let (same, exists) = (
-            found.as_ref().filter(|found| found.current == found.wanted),
+            found
+                .as_ref()
+                .filter(|found| found.current == found.wanted && !is_secret),
             found.is_some(),
         );
         let result = match (same, exists) {
             (Some(_), _) => "unchanged",
+            (None, true) if is_secret => "stored",
             (None, true) => "updated",
             (None, false) => "created",
         };
@@ -312,84 +364,21 @@ pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(),
         context
             .output
             .print_result(&format!("{kind} {name} {tense} {result}"), &said)?;
-        if let Object::Agent { spec, .. } = object {
+        if let Object::Agent { spec, wave, .. } = object {
             let written = match &found {
                 Some(found) => AgentAction::UpdateJson(&found.wanted),
                 None => AgentAction::Update(&spec),
             };
             let goal = Goal::of(written, revision).running();
-            agents.push((spec.name, goal));
+            agents.entry(wave).or_default().push((spec.name, goal));
         }
     }
-    stream::iter(agents)
-        .map(|(name, goal)| async move { wait::until_done(client, &name, goal, asked.wait).await })
-        .buffer_unordered(CONCURRENT_WAITS)
-        .try_collect()
-        .await
-}
-
-/// Ends with 1 if anything differs, as `diff` does.
-pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
-    let mut differs = false;
-    for object in files.read()? {
-        let (kind, name) = object.called();
-        let found = object.found(&context.client).await?;
-        let mut fields = BTreeMap::new();
-        let new = found.is_none();
-        match found {
-            Some(found) => compare("", &found.current, &found.wanted, &mut fields),
-            None => compare("", &Value::Null, &object.wanted(), &mut fields),
-        }
-        if fields.is_empty() {
-            continue;
-        }
-        differs = true;
-        let mut text = format!("{kind} {name}{}", if new { " (new)" } else { "" });
-        for (field, Difference { from, to }) in &fields {
-            for (sign, value) in [('-', from), ('+', to)]
-                .into_iter()
-                .filter(|(_, value)| !value.is_null())
-            {
-                text += &format!("\n{sign} {field}: {value}");
-            }
-        }
-        context.output.print_result(
-            &text,
-            &json!({"kind": kind, "name": name, "new": new, "fields": fields}),
-        )?;
+    for wave in agents.into_values() {
+        stream::iter(wave)
+            .map(|(name, goal)| async move { wait::until_done(client, &name, goal, asked.wait).await })
+            .buffer_unordered(CONCURRENT_WAITS)
+            .try_collect::<()>()
+            .await?;
     }
-    CliError::exit(if differs { FAILED } else { 0 })
-}
-
-/// A field in the cluster and in the file. It is null where it is absent.
-#[derive(Serialize)]
-struct Difference {
-    from: Value,
-    to: Value,
-}
-
-fn compare(field: &str, from: &Value, to: &Value, found: &mut BTreeMap<String, Difference>) {
-    if from.is_object() || to.is_object() {
-        let keys: BTreeSet<_> = [from, to]
-            .into_iter()
-            .filter_map(Value::as_object)
-            .flat_map(|fields| fields.keys())
-            .collect();
-        for key in keys {
-            let inner = if field.is_empty() {
-                key.clone()
-            } else {
-                format!("{field}.{key}")
-            };
-            compare(&inner, &from[key], &to[key], found);
-        }
-    } else if from != to {
-        found.insert(
-            field.to_owned(),
-            Difference {
-                from: from.clone(),
-                to: to.clone(),
-            },
-        );
-    }
+    Ok(())
 }

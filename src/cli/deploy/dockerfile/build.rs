@@ -22,12 +22,12 @@ use crate::{
 
 /// Creates temporary files in the cache directory, because `$TMPDIR` is often too small for an image.
 #[derive(Debug, Clone)]
-pub(super) struct Scratch {
+pub(in crate::cli) struct Scratch {
     pub dir: PathBuf,
 }
 
 impl Scratch {
-    pub(super) fn new() -> Result<Self, CliError> {
+    pub(in crate::cli) fn new() -> Result<Self, CliError> {
         let dir = cache_dir()?.join("images");
         let scratch = Self { dir };
         fs::create_dir_all(&scratch.dir).map_err(|error| scratch.unwritable(&error))?;
@@ -39,7 +39,7 @@ impl Scratch {
     }
 
     /// A file without a name, which disappears however this process exits, and a path that opens it until then.
-    pub(super) fn file(&self) -> Result<(File, PathBuf), CliError> {
+    pub(in crate::cli) fn file(&self) -> Result<(File, PathBuf), CliError> {
         let path = self.fresh_path();
         let created = File::create_new(&path).and_then(|file| fs::remove_file(&path).map(|()| file));
         let file = created.map_err(|error| self.unwritable(&error))?;
@@ -47,7 +47,7 @@ impl Scratch {
         Ok((file, path))
     }
 
-    pub(super) fn unwritable(&self, error: &io::Error) -> CliError {
+    pub(in crate::cli) fn unwritable(&self, error: &io::Error) -> CliError {
         CliError::local(
             format!("cannot write to {}: {error}", self.dir.display()),
             "free up space there, or set XDG_CACHE_HOME to another directory",
@@ -72,7 +72,7 @@ pub(super) async fn run(recipe: &Recipe, root: &Path, scratch: &Scratch) -> Resu
     let built = finish(
         build,
         "build",
-        "fix the error above and deploy again; nothing was changed",
+        "fix the error above and run the command again; nothing was changed",
     )
     .await;
     let id = fs::read_to_string(&id_file).unwrap_or_default();
@@ -104,7 +104,7 @@ async fn finish(mut docker: Command, verb: &str, next: &str) -> Result<(), CliEr
         )),
         Err(error) => Err(CliError::local(
             format!("cannot run `docker`, which builds the project's Dockerfile: {error}"),
-            "install Docker, or pass --no-dockerfile and give a command after `--`",
+            "install Docker; or with `deploy`, pass --no-dockerfile and give a command after `--`",
         )),
     }
 }

@@ -1,12 +1,15 @@
 //! What an image's configuration adds to a spec, so that the agent runs as it would with `docker run`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::build::damaged;
 use crate::{
     archive::SavedImage,
     cli::{CliError, deploy::specs::Draft},
-    model::{AgentKind, AgentSpec, BlobId, MAX_IMAGE_LAYERS, UploadedImage, sha256_of, text::escaped},
+    model::{
+        AgentKind, AgentSpec, BlobId, MAX_IMAGE_LAYERS, ProcessSignal, UploadedImage, sha256_of,
+        text::escaped,
+    },
 };
 
 /// The ports that are preferred among several exposed ones, in this order.
@@ -88,14 +91,27 @@ impl ImageConfig {
         found.filter(|_| may_listen && spec.ports.is_empty())
     }
 
-    /// Gives a draft the image's name, port and working directory.
-    pub(super) fn complete(&self, draft: &mut Draft) -> Result<(), CliError> {
-        let (spec, config) = (&mut draft.spec, &self.json["config"]);
+    /// The `HEALTHCHECK`, in the form of a Compose service's `healthcheck`.
+    pub(super) fn healthcheck(&self) -> Option<Value> {
+        let check = self.json["config"].get("Healthcheck")?;
+        let time = |key: &str| format!("{}ns", check[key].as_u64().unwrap_or(0));
+        Some(json!({
+            "test": check.get("Test")?,
+            "interval": time("Interval"),
+            "timeout": time("Timeout"),
+            "start_period": time("StartPeriod"),
+            "retries": check["Retries"],
+        }))
+    }
+
+    /// Gives a spec the image's name, working directory and stop signal.
+    pub(super) fn assign(&self, spec: &mut AgentSpec) -> Result<(), CliError> {
+        let config = &self.json["config"];
         let mut words = texts(&config["Entrypoint"]).chain(texts(&config["Cmd"]));
         if spec.command.is_empty() && spec.args.is_empty() && words.next().is_none() {
             return Err(CliError::usage(
                 "the image has no `CMD` or `ENTRYPOINT`",
-                "add one to the Dockerfile, or pass --dockerfile and give a command after `--`",
+                "add one to the Dockerfile, or give the agent a command; with `deploy`, pass --dockerfile and put it after `--`",
             ));
         }
         spec.image = Some(UploadedImage::name_for(&spec.name));
@@ -103,6 +119,21 @@ impl ImageConfig {
         if matches!(config["WorkingDir"].as_str(), None | Some("" | "/")) {
             spec.working_dir.get_or_insert_with(|| "/".into());
         }
+        // The signal was chosen for the image's own program.
+        if spec.command.is_empty() && spec.stop_signal == ProcessSignal::default() {
+            let name = config["StopSignal"]
+                .as_str()
+                .unwrap_or_default()
+                .trim_start_matches("SIG");
+            spec.stop_signal = serde_json::from_value(name.into()).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// As [`Self::assign`], and gives a draft the image's port.
+    pub(super) fn complete(&self, draft: &mut Draft) -> Result<(), CliError> {
+        let spec = &mut draft.spec;
+        self.assign(spec)?;
         if let Some(port) = self.port_for(spec) {
             spec.ports = vec![port];
             if self.variable("PORT").is_none() {
@@ -117,8 +148,13 @@ impl ImageConfig {
         Ok(())
     }
 
+    /// The paths of `VOLUME`.
+    pub(super) fn volumes(&self) -> impl Iterator<Item = &str> {
+        keys(&self.json["config"]["Volumes"])
+    }
+
     pub(super) fn mention_volumes(&self) {
-        let volumes: Vec<_> = keys(&self.json["config"]["Volumes"]).collect();
+        let volumes: Vec<_> = self.volumes().collect();
         if !volumes.is_empty() {
             eprintln!(
                 "warning: files in {} are deleted with the container, for example by the next deployment; keep data in \

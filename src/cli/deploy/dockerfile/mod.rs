@@ -8,6 +8,7 @@
 mod build;
 mod config;
 mod layers;
+mod service;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +23,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use self::{build::Scratch, config::ImageConfig};
+use self::config::ImageConfig;
+pub(in crate::cli) use self::{build::Scratch, service::BuiltImage};
 use super::{
     DeployArgs, Deployment,
     files::Listing,
@@ -65,10 +67,10 @@ pub(super) enum Setting {
 /// The options of `docker build`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Recipe {
-    file: PathBuf,
-    target: Option<String>,
-    args: BTreeMap<String, String>,
+pub(in crate::cli) struct Recipe {
+    pub file: PathBuf,
+    pub target: Option<String>,
+    pub args: BTreeMap<String, String>,
 }
 
 impl Default for Recipe {

@@ -355,6 +355,7 @@ mod tests {
             dir: PathBuf::new(),
             in_memory: true,
             owner: None,
+            is_shared: false,
         };
         proxy
             .endpoints()

@@ -123,7 +123,9 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Pool(P::Delete { .. }) => 72,
         Command::Pool(P::Step { .. }) => 73,
         // Not generated: their encoding is tested in `plan/pool_tests.rs`.
-        Command::Pool(P::SetImagePolicy { .. } | P::CreateForImage { .. } | P::DeleteUnused(_)) => COMMANDS,
+        Command::Pool(
+            P::SetImagePolicy { .. } | P::CreateForImage { .. } | P::DeleteUnused(_) | P::MoveProject { .. },
+        ) => COMMANDS,
         Command::Hub(HubCommand::Batch(ops)) => match &ops[0].1 {
             HubOp::Send { .. } => 75,
             HubOp::Fetch(_) => 76,

@@ -8,15 +8,16 @@
 //!
 //! Pure, and cheap where nothing is told: a [`FilterFailure`] borrows what it names.
 
-use std::fmt;
+mod dependencies;
+mod messages;
 
 use serde::Serialize;
 
 pub use super::topology_counts::TopologyCounts;
 use crate::{
     model::{
-        Agent, AgentSpec, Constraints, Container, ContainerId, ContainerState, HealthStatus, Name, ReplicaId,
-        Resources,
+        Agent, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
+        HealthStatus, Name, Readiness, ReplicaId, Resources,
     },
     state::State,
 };
@@ -116,6 +117,15 @@ pub enum FilterFailure<'a> {
     UnsavedElsewhere,
     /// The container was created for another digest of the agent's image.
     OtherDigest,
+    /// The container was created for another agent's `container` settings, or for earlier ones.
+    OtherService,
+    /// An agent in `depends_on` is not ready.
+    Dependency {
+        /// That agent.
+        agent: &'a Name,
+        /// The condition that it has not reached.
+        until: Readiness,
+    },
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -126,16 +136,25 @@ pub struct FeasibilityChecker<'a> {
     shunned: Vec<TopologyCounts<'a>>,
     /// The container that has the replica's unsaved state directory.
     tie: Option<ContainerId>,
+    service: Option<String>,
+    awaited: Option<&'a Dependency>,
 }
 
 impl<'a> FeasibilityChecker<'a> {
     /// Looks up whom the agent keeps away from.
     pub fn of(state: &'a State, agent: &'a Agent) -> Self {
+        let (spec, service) = (&*agent.spec, agent.spec.service_id());
+        let mut shunned = TopologyCounts::named(state, agent, &spec.anti_affinity);
+        if service.is_some() {
+            shunned.push(TopologyCounts::of(state, &spec.name, Domain::CONTAINER));
+        }
         Self {
             state,
-            spec: &agent.spec,
-            shunned: TopologyCounts::named(state, agent, &agent.spec.anti_affinity),
+            spec,
+            shunned,
             tie: None,
+            service,
+            awaited: state.unmet_dependency(agent),
         }
     }
 
@@ -158,6 +177,7 @@ impl<'a> FeasibilityChecker<'a> {
     /// # Errors
     /// The first filter that says no.
     pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
+        self.dependencies()?;
         let needs = Needs::of(self.spec);
         match self.tie {
             None => open(offer.container)?,
@@ -166,6 +186,9 @@ impl<'a> FeasibilityChecker<'a> {
             Some(_) => return Err(FilterFailure::UnsavedElsewhere),
         }
         suited(needs, offer)?;
+        if offer.container.reserved_service() != self.service.as_deref() {
+            return Err(FilterFailure::OtherService);
+        }
         left(needs, offer)?;
         let capabilities = &offer.container.capabilities;
         if self.spec.needs_new_runner() && capabilities.has_old_runner() {
@@ -176,6 +199,13 @@ impl<'a> FeasibilityChecker<'a> {
         }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)
+    }
+
+    /// The one filter whose result is the same for every container.
+    pub(crate) fn dependencies(&self) -> Result<(), FilterFailure<'a>> {
+        self.awaited.map_or(Ok(()), |Dependency { agent, until }| {
+            Err(FilterFailure::Dependency { agent, until: *until })
+        })
     }
 
     fn anti_affinity(&self, container: &'a Container) -> Result<(), FilterFailure<'a>> {
@@ -298,117 +328,6 @@ fn room<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>>
     } else {
         Err(FilterFailure::NoRoom { needs, free })
     }
-}
-
-// A migration stores the texts of `Cordoned` and `Drained` as its failure: reword those through `Reasons`.
-impl fmt::Display for FilterFailure<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotReady { state, reason } => {
-                let state = format!("{state:?}").to_lowercase();
-                write!(f, "is not ready ({state}): {reason}")
-            }
-            Self::Cordoned { reason: "" } => f.write_str("is cordoned"),
-            Self::Cordoned { reason } => write!(f, "is cordoned: {reason}"),
-            Self::Drained => f.write_str("is drained"),
-            Self::Unhealthy => f.write_str(
-                "is unhealthy: the engine's health check fails; see `docker inspect` for its output",
-            ),
-            Self::Reserved => f.write_str("is reserved for agents that name its image"),
-            Self::OtherImage { image } => write!(f, "was not created for image `{image}`"),
-            Self::OtherDigest => f.write_str("has another build of the image"),
-            Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
-            Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
-            Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
-            Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
-            Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
-            Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
-            Self::RunnerBefore03 => {
-                f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
-            }
-        }
-    }
-}
-
-impl FilterFailure<'_> {
-    /// Takes in what another container was refused for, so that it can be told of both. Does nothing and
-    /// returns false if that was another filter, or another term of the constraints.
-    pub fn merge(&mut self, other: &Self) -> bool {
-        if let (Self::Mismatch { term, .. }, Self::Mismatch { term: another, .. }) = (&*self, other) {
-            return term == another;
-        }
-        if let (Self::NoRoom { free, .. }, Self::NoRoom { free: more, .. }) = (&mut *self, other) {
-            *free = free.larger_of(*more);
-        }
-        std::mem::discriminant(self) == std::mem::discriminant(other)
-    }
-
-    /// What an operator can do about it.
-    pub fn remedy(&self) -> &'static str {
-        match self {
-            Self::NotReady { .. } => "`quorate container ls` shows why they are not ready",
-            Self::Cordoned { .. } => "run `quorate container uncordon` on one of them, or add a container",
-            Self::Drained => "run `quorate container undrain` on one of them, or add a container",
-            Self::Unhealthy => "`docker inspect` shows why the health check fails",
-            Self::Reserved => "add a container, or give the agent an `image`",
-            Self::OtherImage { .. } | Self::OtherDigest => "`quorate pool ls` shows the pool of its image",
-            Self::Mismatch { term, .. } if is_found(term) => {
-                "add a container with that capability, or change the agent's `constraints`"
-            }
-            Self::Mismatch { .. } => {
-                "label a container with `quorate container label`, or change the agent's `constraints`"
-            }
-            Self::NoRoom { .. } => "add a container, stop another agent, or request less in `resources`",
-            Self::AntiAffinity { .. } => {
-                "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
-            }
-            Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
-            Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
-            Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
-        }
-    }
-
-    /// The same of several containers, such as `2 are cordoned`.
-    pub fn of_several(&self, n: usize) -> String {
-        let (is, does, has) = if n == 1 {
-            ("is", "does", "has")
-        } else {
-            ("are", "do", "have")
-        };
-        match self {
-            Self::NotReady { .. } => format!("{n} {is} not ready"),
-            Self::Cordoned { .. } => format!("{n} {is} cordoned"),
-            Self::Drained => format!("{n} {is} drained"),
-            Self::Unhealthy => format!("{n} {is} unhealthy"),
-            Self::Reserved => format!("{n} {is} reserved for agents with an `image`"),
-            Self::OtherImage { image } => format!("{n} {is} not for image `{image}`"),
-            Self::OtherDigest => format!("{n} {has} another build of the image"),
-            Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
-            Self::NoRoom { needs, free } => {
-                let apart = if needs.fits(*free) {
-                    ", not in one container"
-                } else {
-                    ""
-                };
-                format!("{n} {has} insufficient capacity (needs {needs}, at most {free} free{apart})")
-            }
-            Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
-            Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
-            Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
-            Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
-            Self::RunnerBefore03 => {
-                format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")
-            }
-        }
-    }
-}
-
-/// Whether a term asks for what a runner finds, rather than for a label.
-fn is_found(term: &str) -> bool {
-    let key = term.trim_start_matches('!').trim_start();
-    ["cap.", "capability/", "interpreter/", "platform/"]
-        .iter()
-        .any(|prefix| key.starts_with(prefix))
 }
 
 impl State {

@@ -1,0 +1,75 @@
+//! `quorate diff`: the fields in which files differ from the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::Files;
+use crate::cli::{CliError, Context, output::error::FAILED};
+
+/// Exits with 1 if anything differs, as `diff` does.
+pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
+    let mut differs = false;
+    for object in files.prepare(&context.client, false).await? {
+        let (kind, name) = object.called();
+        let found = object.found(&context.client).await?;
+        let mut fields = BTreeMap::new();
+        let new = found.is_none();
+        match found {
+            Some(found) => compare("", &found.current, &found.wanted, &mut fields),
+            None => compare("", &Value::Null, &object.wanted(), &mut fields),
+        }
+        if fields.is_empty() {
+            continue;
+        }
+        differs = true;
+        let mut text = format!("{kind} {name}{}", if new { " (new)" } else { "" });
+        for (field, Difference { from, to }) in &fields {
+            for (sign, value) in [('-', from), ('+', to)]
+                .into_iter()
+                .filter(|(_, value)| !value.is_null())
+            {
+                text += &format!("\n{sign} {field}: {value}");
+            }
+        }
+        context.output.print_result(
+            &text,
+            &json!({"kind": kind, "name": name, "new": new, "fields": fields}),
+        )?;
+    }
+    CliError::exit(if differs { FAILED } else { 0 })
+}
+
+/// A field in the cluster and in the file. It is null where it is absent.
+#[derive(Serialize)]
+struct Difference {
+    from: Value,
+    to: Value,
+}
+
+fn compare(field: &str, from: &Value, to: &Value, found: &mut BTreeMap<String, Difference>) {
+    if from.is_object() || to.is_object() {
+        let keys: BTreeSet<_> = [from, to]
+            .into_iter()
+            .filter_map(Value::as_object)
+            .flat_map(|fields| fields.keys())
+            .collect();
+        for key in keys {
+            let inner = if field.is_empty() {
+                key.clone()
+            } else {
+                format!("{field}.{key}")
+            };
+            compare(&inner, &from[key], &to[key], found);
+        }
+    } else if from != to {
+        found.insert(
+            field.to_owned(),
+            Difference {
+                from: from.clone(),
+                to: to.clone(),
+            },
+        );
+    }
+}

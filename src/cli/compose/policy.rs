@@ -1,0 +1,434 @@
+//! Fits translated services to a cluster: to its version, to its image policy and to the agents that already run.
+//!
+//! A key that an earlier release only warned about stays a warning where the cluster does not allow it, so that a file which could be
+//! applied still can.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde_json::{Value, json};
+
+use super::{
+    Service,
+    keys::{
+        Report,
+        Severity::{self, Invalid, Unsupported, Warning},
+    },
+    mounts::mount,
+    service::Request,
+};
+use crate::{
+    cli::agents::spec::merge,
+    client::{Client, ClientError},
+    model::{
+        AgentSpec, ChangePolicy, ContainerSpec, Grant, ImagePolicy, Injection, Mount, MountKind, Name,
+        is_default_secret_path,
+    },
+};
+
+/// Host paths that only set the time zone, which a service can do without.
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
+/// What is known of the cluster.
+#[derive(Default)]
+pub(super) struct Cluster {
+    pub is_v3: bool,
+    pub policy: Option<ImagePolicy>,
+    /// The specs of the services' agents that exist.
+    pub agents: BTreeMap<Name, Arc<AgentSpec>>,
+}
+
+impl Cluster {
+    pub(super) async fn read(client: &Client, services: &[Service]) -> Result<Self, ClientError> {
+        let is_v3 = client.cluster_status().await?.version >= 3;
+        let policy = match is_v3 {
+            true => client.image_policy().await?.policy,
+            false => None,
+        };
+        let mut agents = BTreeMap::new();
+        for Service { spec, .. } in services {
+            match client.agent(&spec.name).await {
+                Err(error) if error.code() == Some("not_found") => {}
+                found => drop(agents.insert(spec.name.clone(), found?.spec)),
+            }
+        }
+        Ok(Self {
+            is_v3,
+            policy,
+            agents,
+        })
+    }
+}
+
+/// One service that is being fitted.
+struct Fitting<'a> {
+    cluster: &'a Cluster,
+    current: Option<&'a AgentSpec>,
+    name: &'a str,
+    spec: &'a mut AgentSpec,
+    request: &'a mut Request,
+    report: &'a mut Report,
+}
+
+/// Completes the service's spec, except for its image and its files, and reports what had to be left out.
+pub(super) fn fit(cluster: &Cluster, service: &mut Service, publish_all: bool, report: &mut Report) {
+    let Service {
+        name, spec, request, ..
+    } = service;
+    let current = cluster.agents.get(&spec.name).map(Arc::as_ref);
+    let mut fitting = Fitting {
+        cluster,
+        current,
+        name,
+        spec,
+        request,
+        report,
+    };
+    fitting.build();
+    fitting.mounts();
+    fitting.files();
+    fitting.privileges();
+    fitting.user();
+    fitting.network();
+    fitting.ports(publish_all);
+    fitting.finish();
+}
+
+impl Fitting<'_> {
+    fn note(&mut self, severity: Severity, key: &str, text: &str) {
+        self.report.note(severity, self.name, key, text);
+    }
+
+    fn has(&self, grant: Grant) -> bool {
+        self.cluster
+            .policy
+            .as_ref()
+            .is_some_and(|policy| policy.has_grant(grant))
+    }
+
+    /// What an admin has to run so that the policy has these flags.
+    fn remedy(&self, flags: &str) -> String {
+        match (self.cluster.is_v3, &self.cluster.policy) {
+            (false, _) => {
+                "this needs cluster version 3: upgrade the managers, then run `quorate cluster finalize`"
+                    .into()
+            }
+            (true, None) => format!(
+                "an admin can allow this with `quorate pool images --engine ENGINE --max COUNT --allow PATTERN {flags}`"
+            ),
+            (true, Some(_)) => format!("an admin can allow this with `quorate pool images {flags}`"),
+        }
+    }
+
+    /// Whether the policy has a grant. If not, the consequence is reported.
+    fn allows(&mut self, grant: Grant, severity: Severity, key: &str, consequence: &str) -> bool {
+        if !self.has(grant) {
+            let remedy = self.remedy(&format!("--grant {}", grant.as_str()));
+            self.note(severity, key, &format!("{consequence}; {remedy}"));
+        }
+        self.has(grant)
+    }
+
+    fn build(&mut self) {
+        let Some(build) = &self.request.build else { return };
+        let missing = Some(build.context.join(&build.recipe.file)).filter(|file| !file.is_file());
+        let may_upload = self
+            .cluster
+            .policy
+            .as_ref()
+            .is_some_and(|policy| !policy.uploads.is_none());
+        let runs_image = self
+            .current
+            .is_some_and(|current| current.image == self.request.image);
+        let remedy = self.remedy("--uploads as-image-user");
+        let (severity, text) = match (self.request.image.is_some(), may_upload, missing) {
+            (false, true, None) => return,
+            (true, true, None) if !runs_image => return,
+            (true, true, None) => (
+                Warning,
+                "is not used, because the agent runs `image`; remove `image` to build it".into(),
+            ),
+            (true, true, Some(file)) => (
+                Warning,
+                format!("{} does not exist, so `image` is pulled", file.display()),
+            ),
+            (true, false, _) => (Warning, format!("is not used, so `image` is pulled; {remedy}")),
+            (false, true, Some(file)) => (
+                Invalid,
+                format!(
+                    "{} does not exist; correct `context` or `dockerfile`",
+                    file.display()
+                ),
+            ),
+            (false, false, _) => (Invalid, format!("uploaded images are not allowed; {remedy}")),
+        };
+        self.note(severity, "build", &text);
+        self.request.build = None;
+    }
+
+    fn mounts(&mut self) {
+        let earlier = self.current.and_then(|current| current.container.as_deref());
+        let mut mounts = std::mem::take(&mut self.request.container.mounts);
+        // A directory that was empty at first may have been filled by a local run since. The data in the cluster stays in use.
+        self.request.files.retain(|copied| {
+            let is_its_volume = |source: &String| copied.volume.as_ref() == Some(source);
+            let mut volumes = earlier.into_iter().flat_map(|earlier| &earlier.mounts);
+            let kept = volumes.find(|one| one.target == copied.target && is_its_volume(&one.source));
+            if let Some(kept) = kept {
+                let text = format!("{} keeps its volume `{}`, so its local files are not copied; rename the directory to copy them", kept.target, kept.source);
+                self.report.note(Warning, self.name, "volumes", &text);
+            }
+            mounts.extend(kept.cloned());
+            kept.is_none()
+        });
+        // Applying from a checkout that lacks a build's output would otherwise take the files away.
+        let was_copied = |one: &&Mount| {
+            let copies = earlier
+                .filter(|earlier| earlier.files.is_some())
+                .into_iter()
+                .flat_map(|earlier| &earlier.mounts);
+            (one.kind == MountKind::Empty || self.request.stand_ins.contains(&one.source))
+                && copies
+                    .filter(|copy| copy.kind == MountKind::Empty)
+                    .any(|copy| copy.target == one.target)
+        };
+        let is_lost = |one: &&Mount| one.kind != MountKind::Empty || self.request.files.is_empty();
+        if let Some(lost) = mounts.iter().filter(was_copied).find(is_lost) {
+            let text = format!(
+                "{} has files in the running agent, but its source is now missing or empty; restore them",
+                lost.target
+            );
+            self.note(Unsupported, "volumes", &text);
+        }
+        self.request.container.keeps_image_volumes &= self.spec.replicas == 1;
+        mounts.retain(|one| {
+            let consequence = format!("{} is not mounted", one.target);
+            let is_needed = one.kind != MountKind::Tmpfs && !TIME_ZONE_FILES.contains(&one.source.as_str());
+            let severity = if is_needed { Unsupported } else { Warning };
+            if !self.cluster.is_v3 {
+                return self.allows(Grant::ImageUser, severity, "volumes", &consequence);
+            }
+            one.needed_grants()
+                .all(|grant| self.allows(grant, severity, "volumes", &consequence))
+        });
+        self.request.container.mounts = mounts;
+    }
+
+    fn files(&mut self) {
+        let has_files = !self.request.files.is_empty();
+        if has_files
+            && !self.allows(
+                Grant::ImageUser,
+                Unsupported,
+                "volumes",
+                "the project's files and configs are not mounted",
+            )
+        {
+            self.request.files.clear();
+        }
+        let writable = self.request.files.iter().filter(|one| one.is_writable);
+        let writable = Vec::from_iter(writable.map(|one| one.target.as_str())).join(", ");
+        if !writable.is_empty() {
+            let text = format!(
+                "each container gets a copy of {writable}, and loses what it writes there; keep data in a named volume, and mark the rest `:ro`"
+            );
+            self.note(Warning, "volumes", &text);
+        }
+        // The image's own files in a directory are hidden, as by a bind mount.
+        let directories = self.request.files.iter().filter(|one| one.volume.is_some());
+        let mounts = &mut self.request.container.mounts;
+        mounts.extend(directories.map(|one| mount(MountKind::Empty, "", &one.target)));
+        mounts.sort_by(|one, other| one.target.cmp(&other.target));
+
+        let mut secrets = std::mem::take(&mut self.request.container.secrets);
+        secrets.retain(|path, _| {
+            (self.cluster.is_v3 && is_default_secret_path(path))
+                || self.allows(
+                    Grant::ImageUser,
+                    Unsupported,
+                    "secrets",
+                    &format!("{path} is not mounted"),
+                )
+        });
+        for name in secrets.values() {
+            if !self
+                .spec
+                .secrets
+                .iter()
+                .any(|one| one.name == *name && one.env.is_none())
+            {
+                let on_change = Some(ChangePolicy::Restart);
+                self.spec.secrets.push(Injection {
+                    name: name.clone(),
+                    env: None,
+                    on_change,
+                });
+            }
+        }
+        self.request
+            .secret_values
+            .retain(|name, _| secrets.values().any(|used| used == name));
+        self.request.container.secrets = secrets;
+    }
+
+    fn privileges(&mut self) {
+        let ContainerSpec {
+            privileged, cap_add, ..
+        } = &self.request.container;
+        let key = if *privileged { "privileged" } else { "cap_add" };
+        if (*privileged || !cap_add.is_empty())
+            && !self.allows(
+                Grant::Privileges,
+                Unsupported,
+                key,
+                "the container gets no privileges",
+            )
+        {
+            (self.request.container.privileged, self.request.container.cap_add) = (false, Vec::new());
+        }
+    }
+
+    fn user(&mut self) {
+        let (user, group) = match &self.request.user {
+            Some(text) => text.split_once(':').unwrap_or((text, text)),
+            None => ("", ""),
+        };
+        let (is_own, has_group) = (self.spec.user.as_deref() == Some(user), user != group);
+        let has_container = self.request.overrides != Some(Value::Null);
+        if has_container && self.has(Grant::ImageUser) && (is_own || self.spec.user.is_none()) {
+            self.spec.user = None;
+            self.request.container.as_image_user = true;
+            self.request.container.user.clone_from(&self.request.user);
+            return;
+        }
+        if has_group {
+            self.allows(Grant::ImageUser, Warning, "user", "the group is not set");
+        }
+        if self.spec.user.is_none() && self.request.build.is_none() && self.request.container.has_volumes() {
+            self.allows(
+                Grant::ImageUser,
+                Warning,
+                "volumes",
+                "the service runs as an isolated user, who may be unable to write to them",
+            );
+        }
+    }
+
+    fn network(&mut self) {
+        if !self.request.container.networks.is_empty()
+            && !self.allows(
+                Grant::External,
+                Warning,
+                "networks",
+                "external networks are not connected",
+            )
+        {
+            self.request.container.networks.clear();
+        }
+        // A service that needs no other one is free to run on any engine.
+        if self.request.is_alone && self.request.container.networks.is_empty() {
+            self.request.container.aliases.clear();
+        }
+        let network = self
+            .cluster
+            .policy
+            .as_ref()
+            .and_then(|policy| policy.network.as_ref());
+        let remedy = match network {
+            _ if !self.cluster.is_v3 => self.remedy(""),
+            Some(network) if network.as_str() == "host" => {
+                // Its ports are those of the machine anyway.
+                self.request.container.publish.clear();
+                "the image policy's network is `host`, so use the machine's address".into()
+            }
+            _ => return,
+        };
+        if !std::mem::take(&mut self.request.container.aliases).is_empty() {
+            self.note(
+                Warning,
+                "networks",
+                &format!("other services cannot reach it by name; {remedy}"),
+            );
+        }
+    }
+
+    fn ports(&mut self, publish_all: bool) {
+        let mut ports = std::mem::take(&mut self.request.container.publish);
+        if ports.is_empty()
+            || !self.allows(
+                Grant::Publish,
+                Warning,
+                "ports",
+                "nothing is published on the engine's machine",
+            )
+        {
+            return;
+        }
+        let count = ports.len();
+        ports.retain(|one| one.host_port == 0 || self.spec.replicas == 1);
+        if ports.len() < count {
+            let text = "replicas cannot share a port of the machine, so it is not published; use the gateway with `x-quorate: {expose: http}`";
+            self.note(Warning, "ports", text);
+        }
+        // An agent that has run with a port unpublished keeps it so, even if the policy or Quorate has changed since.
+        if let Some(current) = self.current.filter(|_| !publish_all) {
+            let published = current.container.as_ref().map_or(&[][..], |one| &one.publish);
+            let count = ports.len();
+            ports.retain(|one| {
+                let is_new =
+                    !one.udp && self.spec.ports.contains(&one.port) && !current.ports.contains(&one.port);
+                is_new
+                    || published
+                        .iter()
+                        .any(|earlier| (earlier.port, earlier.udp) == (one.port, one.udp))
+            });
+            if ports.len() < count {
+                self.note(Warning, "ports", "a port that the agent has not published so far stays unpublished; pass --publish to publish it");
+            }
+        }
+        self.request.container.publish = ports;
+    }
+
+    fn finish(&mut self) {
+        if !self.cluster.is_v3 {
+            if !std::mem::take(&mut self.spec.depends_on).is_empty() {
+                let text = format!("services start in no particular order; {}", self.remedy(""));
+                self.note(Warning, "depends_on", &text);
+            }
+            return;
+        }
+        if self.request.needs_health && self.spec.health.is_none() && self.request.build.is_none() {
+            let text = "is missing, so the services that wait for it to be healthy start as soon as it runs; add one";
+            self.note(Warning, "healthcheck", text);
+        }
+        let Request {
+            overrides,
+            container,
+            files,
+            ..
+        } = &*self.request;
+        let has_mounts = !(container.mounts.is_empty() && container.secrets.is_empty() && files.is_empty());
+        if has_mounts && *overrides == Some(Value::Null) {
+            self.note(
+                Unsupported,
+                "x-quorate.container",
+                "is null, so no volume, file or secret is mounted; remove it",
+            );
+        }
+        let plain = ContainerSpec::of_project(self.request.container.project.clone());
+        let mut fields = json!(self.request.container);
+        self.request
+            .overrides
+            .iter()
+            .for_each(|patch| merge(&mut fields, patch));
+        match serde_path_to_error::deserialize::<_, Option<Box<ContainerSpec>>>(fields) {
+            // Without any setting, it shares containers with the other agents of its image.
+            Ok(container) => {
+                self.spec.container = container.filter(|one| **one != plain || !self.request.files.is_empty())
+            }
+            Err(why) => self.note(Invalid, "x-quorate.container", &why.to_string()),
+        }
+        if let Err(why) = self.spec.check() {
+            self.note(Invalid, "container", &why.to_string());
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Builds the images and packs the files of services, and uploads them.
+//!
+//! Everything is built before anything is sent, so a failed build changes nothing.
+
+use std::{collections::BTreeMap, fs::File};
+
+use bytes::Bytes;
+use serde_json::json;
+
+use super::{
+    Service, files,
+    keys::{Keys, Report},
+    policy::Cluster,
+    service::{Build, health},
+};
+use crate::{
+    cli::{
+        CliError,
+        deploy::{self, Archive, BuiltImage},
+    },
+    client::Client,
+    model::{AgentSpec, BundleId, Name},
+};
+
+/// The objects of a project.
+#[derive(Default)]
+pub(in crate::cli) struct Prepared {
+    /// The agents, each with the length of its longest chain of dependencies, in that order.
+    pub agents: Vec<(AgentSpec, usize)>,
+    pub secrets: BTreeMap<Name, Bytes>,
+}
+
+/// Completes the specs of fitted services. Without `uploads`, the cluster is not changed.
+pub(super) async fn prepare(
+    client: &Client,
+    cluster: &Cluster,
+    mut services: Vec<Service>,
+    uploads: bool,
+) -> Result<Prepared, CliError> {
+    let (mut images, mut archives) = (Vec::<(Build, BuiltImage)>::new(), Vec::<(Archive, File)>::new());
+    for Service { spec, request, .. } in &mut services {
+        if let Some(container) = spec.container.as_mut().filter(|_| !request.files.is_empty()) {
+            let packed = files::pack(request, &container.mounts)?;
+            container.files = Some(BundleId(packed.0.blob.id));
+            archives.push(packed);
+        }
+        if let Some(build) = request
+            .build
+            .as_ref()
+            .filter(|build| images.iter().all(|(built, _)| built != *build))
+        {
+            images.push((
+                build.clone(),
+                BuiltImage::build(&build.recipe, &build.context).await?,
+            ));
+        }
+    }
+    for (build, image) in &images {
+        let upload = match uploads {
+            true => Some(image.upload(client).await?),
+            false => None,
+        };
+        for Service { spec, request, .. } in services
+            .iter_mut()
+            .filter(|one| one.request.build.as_ref() == Some(build))
+        {
+            let current = cluster.agents.get(&spec.name).map(AsRef::as_ref);
+            image.assign(spec, upload.clone().map_or_else(|| image.preview(current), Ok)?)?;
+            // Quorate restarts an unhealthy replica and Docker does not, so an image's check is used only where it is needed.
+            if let Some(check) = image
+                .healthcheck()
+                .filter(|_| request.needs_health && spec.health.is_none())
+            {
+                let check = health(&mut Keys::new(
+                    json!({"healthcheck": check}),
+                    String::new(),
+                    &mut Report::default(),
+                ));
+                spec.health = check.and_then(|mut check| {
+                    check.as_object_mut()?.retain(|_, value| !value.is_null());
+                    serde_json::from_value(check).ok()
+                });
+            }
+        }
+    }
+    for (archive, _) in archives.iter().filter(|_| uploads) {
+        deploy::upload(client, "mounted files", archive).await?;
+    }
+    let mut prepared = Prepared::default();
+    for Service {
+        spec, request, wave, ..
+    } in services
+    {
+        prepared.secrets.extend(request.secret_values);
+        prepared.agents.push((spec, wave));
+    }
+    Ok(prepared)
+}

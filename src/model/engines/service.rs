@@ -1,0 +1,383 @@
+//! Agents that have containers of their own, such as the services of a Compose file: host names, volumes and published ports.
+//!
+//! Each [`ContainerSpec`] of such an agent has its own image pool, which [`SERVICE_LABEL`] identifies. A change of the spec
+//! therefore replaces the containers, as a change of the image does.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::pool::is_zero;
+use crate::model::{
+    AgentSpec, BundleId, Container, Grant, Name, NetworkName, PoolSpec, SpecError,
+    agents::spec_validation::{bounded, line, mount_target, rule, within},
+    encoding::named::named,
+};
+
+/// The label of a service's pool and containers. Its value is the agent's name, `:` and a hash of the [`ContainerSpec`].
+pub(crate) const SERVICE_LABEL: &str = "quorate.service";
+
+/// The directory in a service's container to which the links of [`ContainerSpec::secrets`] point.
+pub(crate) const SECRETS_LINK: &str = "/dev/shm/quorate-secrets";
+
+/// The most entries of each list in a [`ContainerSpec`].
+pub(crate) const MAX_CONTAINER_ENTRIES: usize = 64;
+
+/// Settings for containers that belong to one agent. Each replica gets its own container.
+// The JSON form is hashed and must stay the same in every version, so a new field must be skipped when it has its default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct ContainerSpec {
+    /// The project whose network and volumes the agent shares. The name must not contain a dot.
+    pub project: Name,
+    /// The agent's host names on the project's network. Agents with host names or volumes run on their project's engine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub aliases: Vec<String>,
+    /// The container's own host name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// Entries for `/etc/hosts`, as `NAME:ADDRESS`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub extra_hosts: Vec<String>,
+    /// Existing networks to connect to, in addition to the project's. Needs the grant `external`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub networks: Vec<NetworkName>,
+    /// The ports that are published on the engine's machine. Needs the grant `publish`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub publish: Vec<PublishedPort>,
+    /// The volumes and other file systems that are mounted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub mounts: Vec<Mount>,
+    /// Give each `VOLUME` of the image that `mounts` does not cover a volume of the project, so that its data outlives the container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_image_volumes: bool,
+    /// A tar archive, plain or compressed with gzip, that is unpacked at `/` before the container starts. Needs the grant
+    /// `image-user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<BundleId>,
+    /// For each path, the secret that all users of the container can read there. It must also be in the agent's `secrets`. A path
+    /// outside `/run/secrets` needs the grant `image-user`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, Name>,
+    /// Run as the image's user with all of its privileges. Needs the grant `image-user`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub as_image_user: bool,
+    /// With `as_image_user`, the `USER[:GROUP]` that replaces the image's user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Run a privileged container. Needs the grant `privileges`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub privileged: bool,
+    /// Linux capabilities to add, such as `NET_ADMIN`. Needs the grant `privileges`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub cap_add: Vec<String>,
+    /// The size of `/dev/shm`, in bytes. Zero means the image policy's.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub shm_bytes: u64,
+}
+
+named!(ContainerSpec, omit & []);
+
+/// A port that is published on the engine's machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct PublishedPort {
+    /// The port in the container.
+    #[schema(minimum = 1, maximum = 65535)]
+    pub port: u16,
+    /// The port on the machine. With 0, the engine chooses one. Any other value limits the agent to one replica.
+    #[serde(default)]
+    #[schema(maximum = 65535)]
+    pub host_port: u16,
+    /// The machine's address to listen on. Defaults to all addresses.
+    #[serde(default)]
+    pub host_ip: Option<String>,
+    /// Whether it is a UDP port.
+    #[serde(default)]
+    pub udp: bool,
+}
+
+named!(PublishedPort, omit & []);
+
+/// A file system that is mounted in an agent's container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct Mount {
+    /// What is mounted.
+    pub kind: MountKind,
+    /// The volume's name, or the path on the engine's machine. It is empty for the other kinds.
+    #[serde(default)]
+    pub source: String,
+    /// The absolute path in the container.
+    pub target: String,
+    /// Whether it is mounted read-only.
+    #[serde(default)]
+    pub read_only: bool,
+    /// Options for the `local` driver, used when the volume is created. Needs the grant `host-paths`.
+    #[serde(default)]
+    pub driver_opts: BTreeMap<String, String>,
+}
+
+named!(Mount, omit & []);
+
+// Stored in logs and snapshots: add new variants at the end.
+/// The kind of a mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MountKind {
+    /// A volume of this cluster and project. It is created if necessary, and never deleted.
+    Volume,
+    /// A volume with exactly this name, which is created if necessary. Needs the grant `external`.
+    Named,
+    /// A volume with exactly this name, which must exist. Needs the grant `external`.
+    External,
+    /// A path on the engine's machine. Needs the grant `host-paths`.
+    Host,
+    /// A volume that starts with the image's files at the target, and is deleted with the container.
+    Anonymous,
+    /// A volume that starts empty, and is deleted with the container.
+    Empty,
+    /// A file system in memory.
+    Tmpfs,
+}
+
+impl Mount {
+    /// Whether its data outlives the container.
+    pub(crate) fn is_persistent(&self) -> bool {
+        match self.kind {
+            MountKind::Volume | MountKind::Named | MountKind::External => true,
+            MountKind::Host => !self.read_only,
+            MountKind::Anonymous | MountKind::Empty | MountKind::Tmpfs => false,
+        }
+    }
+
+    pub(crate) fn needed_grants(&self) -> impl Iterator<Item = Grant> + use<> {
+        let is_external = matches!(self.kind, MountKind::Named | MountKind::External);
+        let is_host = self.kind == MountKind::Host || !self.driver_opts.is_empty();
+        let needed = [(is_external, Grant::External), (is_host, Grant::HostPaths)];
+        needed.into_iter().filter_map(|(is, grant)| is.then_some(grant))
+    }
+
+    fn check(&self) -> Result<(), SpecError> {
+        line("container.mounts.source", &self.source)?;
+        let (is_valid, text) = match self.kind {
+            MountKind::Volume | MountKind::Named | MountKind::External => (
+                self.source.parse::<NetworkName>().is_ok(),
+                "a volume's name must have up to 128 letters, digits, `.`, `_` and `-`, and start with a letter or digit",
+            ),
+            MountKind::Host => (
+                self.source.starts_with('/') && !self.source.contains(':') && !self.target.contains(':'),
+                "a mount of kind `host` needs an absolute `source`, and paths without `:`",
+            ),
+            MountKind::Anonymous | MountKind::Empty | MountKind::Tmpfs => (
+                self.source.is_empty(),
+                "a mount of kind `anonymous`, `empty` or `tmpfs` has no `source`",
+            ),
+        };
+        rule(is_valid, text)?;
+        bounded(
+            "container.mounts.driver_opts",
+            self.driver_opts.len(),
+            MAX_CONTAINER_ENTRIES,
+        )?;
+        let mut texts = self.driver_opts.iter().flat_map(|(key, value)| [key, value]);
+        texts.try_for_each(|text| line("container.mounts.driver_opts", text))
+    }
+}
+
+/// Whether a text can be resolved by Docker's DNS server.
+pub(crate) fn is_container_host_name(text: &str) -> bool {
+    text.parse::<NetworkName>().is_ok()
+}
+
+/// Whether a secret may be linked at this path without [`Grant::ImageUser`].
+pub(crate) fn is_default_secret_path(path: &str) -> bool {
+    path.starts_with("/run/secrets/")
+}
+
+impl ContainerSpec {
+    /// A spec that asks for nothing but containers of its own.
+    pub(crate) fn of_project(project: Name) -> Self {
+        Self {
+            project,
+            aliases: Vec::new(),
+            hostname: None,
+            extra_hosts: Vec::new(),
+            networks: Vec::new(),
+            publish: Vec::new(),
+            mounts: Vec::new(),
+            keeps_image_volumes: false,
+            files: None,
+            secrets: BTreeMap::new(),
+            as_image_user: false,
+            user: None,
+            privileged: false,
+            cap_add: Vec::new(),
+            shm_bytes: 0,
+        }
+    }
+
+    pub(crate) fn has_volumes(&self) -> bool {
+        self.keeps_image_volumes || self.mounts.iter().any(Mount::is_persistent)
+    }
+
+    /// Whether it must run on its project's engine.
+    pub(crate) fn needs_home(&self) -> bool {
+        !self.aliases.is_empty() || self.has_volumes()
+    }
+
+    /// The ports of the machine that only one container can have, each with whether it is a UDP port.
+    pub(crate) fn host_ports(&self) -> impl Iterator<Item = (u16, bool)> {
+        let fixed = self.publish.iter().filter(|one| one.host_port > 0);
+        fixed.map(|one| (one.host_port, one.udp))
+    }
+
+    pub(crate) fn needed_grants(&self) -> BTreeSet<Grant> {
+        let replaces_files =
+            self.files.is_some() || !self.secrets.keys().all(|path| is_default_secret_path(path));
+        let own = [
+            (self.as_image_user || replaces_files, Grant::ImageUser),
+            (!self.publish.is_empty(), Grant::Publish),
+            (!self.networks.is_empty(), Grant::External),
+            (self.privileged || !self.cap_add.is_empty(), Grant::Privileges),
+        ];
+        let own = own.into_iter().filter_map(|(is, grant)| is.then_some(grant));
+        own.chain(self.mounts.iter().flat_map(Mount::needed_grants))
+            .collect()
+    }
+
+    /// Its canonical form, for its size and its hash.
+    pub(in crate::model) fn json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    fn check(&self, spec: &AgentSpec) -> Result<(), SpecError> {
+        for (field, count) in [
+            ("container.aliases", self.aliases.len()),
+            ("container.extra_hosts", self.extra_hosts.len()),
+            ("container.networks", self.networks.len()),
+            ("container.publish", self.publish.len()),
+            ("container.mounts", self.mounts.len()),
+            ("container.secrets", self.secrets.len()),
+            ("container.cap_add", self.cap_add.len()),
+        ] {
+            bounded(field, count, MAX_CONTAINER_ENTRIES)?;
+        }
+        within("container.shm_bytes", self.shm_bytes, 0..=1 << 40)?;
+        let is_address = |text: &str| text.parse::<IpAddr>().is_ok();
+        let is_entry = |entry: &String| {
+            entry.split_once(':').is_some_and(|(name, address)| {
+                is_container_host_name(name) && (is_address(address) || address == "host-gateway")
+            })
+        };
+        let is_port = |one: &PublishedPort| one.port > 0 && one.host_ip.as_deref().is_none_or(is_address);
+        let is_passed = |name: &Name| {
+            spec.secrets
+                .iter()
+                .any(|one| one.name == *name && one.env.is_none())
+        };
+        for (holds, text) in [
+            (spec.image.is_some(), "`container` needs an `image`"),
+            (
+                !self.project.contains('.'),
+                "`container.project` must not contain a dot",
+            ),
+            (
+                self.aliases
+                    .iter()
+                    .chain(&self.hostname)
+                    .all(|name| is_container_host_name(name)),
+                "`container.aliases` and `container.hostname` take names of up to 128 letters, digits, `.`, `_` and `-`",
+            ),
+            (
+                self.extra_hosts.iter().all(is_entry),
+                "`container.extra_hosts` takes entries such as `db:192.0.2.1` or `host:host-gateway`",
+            ),
+            (
+                self.publish.iter().all(is_port),
+                "`container.publish` needs a `port` above 0, and a `host_ip` must be an IP address",
+            ),
+            (spec.replicas == 1 || !spec.has_host_port(), ONE_REPLICA),
+            (
+                self.secrets.values().all(is_passed),
+                "each secret in `container.secrets` must be listed in `secrets`, without `env`",
+            ),
+            (
+                self.user.is_none() || self.as_image_user,
+                "`container.user` needs `container.as_image_user`",
+            ),
+        ] {
+            rule(holds, text)?;
+        }
+        let mut texts = self.cap_add.iter().chain(&self.user);
+        texts.try_for_each(|text| line("container", text))?;
+        self.mounts.iter().try_for_each(Mount::check)?;
+        let mut seen = BTreeSet::new();
+        let mut targets = self
+            .mounts
+            .iter()
+            .map(|mount| &mount.target)
+            .chain(self.secrets.keys());
+        targets.try_for_each(|target| mount_target(target, &mut seen))
+    }
+}
+
+/// Why an agent with a fixed host port cannot be scaled.
+pub(crate) const ONE_REPLICA: &str = "an agent that publishes a fixed `host_port` can have only one replica: remove the port, and expose the agent on the gateway";
+
+impl AgentSpec {
+    /// The value of [`SERVICE_LABEL`] on its containers.
+    pub(crate) fn service_id(&self) -> Option<String> {
+        // FNV-1a. A collision could only confuse two specs of the same agent.
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        let hash = self
+            .container
+            .as_ref()?
+            .json()
+            .into_iter()
+            .fold(0xcbf2_9ce4_8422_2325, step);
+        Some(format!("{}:{hash:016x}", self.name))
+    }
+
+    /// Whether its old and new containers cannot run at the same time.
+    pub(crate) fn has_host_port(&self) -> bool {
+        self.container
+            .as_ref()
+            .is_some_and(|one| one.host_ports().next().is_some())
+    }
+
+    pub(in crate::model) fn check_container(&self) -> Result<(), SpecError> {
+        self.container
+            .as_ref()
+            .map_or(Ok(()), |container| container.check(self))
+    }
+}
+
+impl PoolSpec {
+    /// The name of the agent that has this image pool to itself.
+    pub(crate) fn service_agent(&self) -> Option<&str> {
+        Some(self.labels.get(SERVICE_LABEL)?.split_once(':')?.0)
+    }
+}
+
+impl Container {
+    /// The service that goes with [`Self::reserved_image`].
+    pub(crate) fn reserved_service(&self) -> Option<&str> {
+        self.reserved_image()?;
+        self.labels.engine.get(SERVICE_LABEL)
+    }
+}
+
+#[cfg(test)]
+#[path = "service_tests.rs"]
+mod tests;

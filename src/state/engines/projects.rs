@@ -1,0 +1,230 @@
+//! Keeps the containers of a project on one engine, and passes published ports from old containers to new ones.
+//!
+//! A project's first container chooses its engine. A project without volumes chooses again when that engine is unusable and none
+//! of its containers is left there. One with volumes waits for its engine, even after all its agents were removed, because any
+//! other engine would start it with empty volumes.
+
+use std::sync::Arc;
+
+use super::pool::DRAINED_WITHIN;
+use crate::{
+    command::{Outcome, Rejection},
+    model::{
+        AgentSpec, ContainerSpec, Engine, EngineId, EngineState, Mount, MountKind, Name, Pool, ProjectHome,
+    },
+    state::{Decision, State},
+};
+
+/// The most projects whose engine the cluster remembers.
+const MAX_PROJECTS: usize = 1_000;
+
+/// The settings of a pool whose containers must run on their project's engine.
+fn colocated(pool: &Pool) -> Option<&ContainerSpec> {
+    pool.container
+        .as_deref()
+        .filter(|container| container.needs_home())
+}
+
+impl State {
+    /// The engine of a pool's project, if its containers must run there and it has been chosen.
+    pub(crate) fn project_home(&self, pool: &Pool) -> Option<&ProjectHome> {
+        self.images.projects.get(&colocated(pool)?.project)
+    }
+
+    fn project_pools<'a>(&'a self, project: &'a Name) -> impl Iterator<Item = &'a Arc<Pool>> {
+        self.pools()
+            .filter(move |pool| colocated(pool).is_some_and(|one| one.project == *project))
+    }
+
+    /// Whether a project has a container on this engine that is not being removed.
+    pub(crate) fn has_project_on(&self, project: &Name, engine: EngineId) -> bool {
+        let mut members = self.project_pools(project).flat_map(|pool| pool.members.values());
+        members.any(|member| member.engine == engine && !member.leaving)
+    }
+
+    fn home_engine(&self, home: &ProjectHome) -> Option<&Arc<Engine>> {
+        let engine = self.find_engine(&home.engine)?;
+        (home.engine_id.is_none() || home.engine_id == engine.own_id).then_some(engine)
+    }
+
+    /// The engine for a new container of a project's pool, or why it must wait. It is `None` if any engine will do.
+    pub(crate) fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
+        let (container, project) = colocated(pool).map(|one| (one, &one.project))?;
+        let is_shared = |one: &Mount| matches!(one.kind, MountKind::Named | MountKind::External);
+        if let Some(home) = self.images.projects.get(project) {
+            let name = &home.engine;
+            let (problem, is_left_there) = match self.home_engine(home) {
+                None => ("has been removed or replaced", false),
+                Some(_) if !pool.spec.engines.contains(name) => ("is not in the image policy", false),
+                Some(engine) if engine.state == EngineState::Connected => return Some(Ok(engine.id)),
+                Some(engine) => ("is not connected", self.has_project_on(project, engine.id)),
+            };
+            if home.has_volumes {
+                return Some(Err(format!(
+                    "the volumes of project `{project}` are on engine `{name}`, which {problem}: restore it, or start without \
+                     them with `quorate pool projects {project} --move-to ENGINE`"
+                )));
+            }
+            if is_left_there {
+                return Some(Err(format!(
+                    "project `{project}` runs on engine `{name}`, which {problem}"
+                )));
+            }
+        } else if let Err(why) = self.room_for_project() {
+            return Some(Err(why));
+        } else if pool.spec.engines.len() > 1 && container.mounts.iter().any(is_shared) {
+            return Some(Err(format!(
+                "project `{project}` names a volume that may exist on one of several engines: choose the engine with \
+                 `quorate pool projects {project} --move-to ENGINE`"
+            )));
+        }
+        let load = |engine: &&Arc<Engine>| {
+            let members = self.pools().flat_map(|pool| pool.members.values());
+            members.filter(|member| member.engine == engine.id).count()
+        };
+        let connected = self
+            .engines_of(pool)
+            .filter(|engine| engine.state == EngineState::Connected);
+        connected.min_by_key(load).map(|engine| Ok(engine.id))
+    }
+
+    fn room_for_project(&self) -> Result<(), String> {
+        match self.images.projects.len() < MAX_PROJECTS {
+            true => Ok(()),
+            false => Err(format!(
+                "the cluster is at its limit of {MAX_PROJECTS} projects: run `quorate pool projects NAME --forget` for an old one"
+            )),
+        }
+    }
+
+    /// Records the engine of a pool's new containers as that of its project. Returns false if they must not be created there.
+    pub(super) fn settle_project(&mut self, pool: &Pool, engines: &[EngineId]) -> bool {
+        let Some(container) = colocated(pool) else {
+            return true;
+        };
+        let chosen = self.project_engine(pool).and_then(Result::ok);
+        let chosen = chosen.filter(|chosen| engines.iter().all(|engine| engine == chosen));
+        let Some(engine) = chosen.and_then(|id| self.engine(id)).cloned() else {
+            return false;
+        };
+        self.set_home(&container.project, &engine, container.has_volumes());
+        true
+    }
+
+    fn set_home(&mut self, project: &Name, engine: &Engine, has_volumes: bool) {
+        let known = self.images.projects.get(project);
+        // The name is stored, because a cluster that is restored from a backup has a new id.
+        let new_name = || {
+            let cluster = self.cluster_id.chars().filter(char::is_ascii_alphanumeric);
+            format!("quorate-{}.{project}", String::from_iter(cluster.take(12)))
+        };
+        let home = ProjectHome {
+            engine: engine.name.clone(),
+            engine_id: engine.own_id.clone(),
+            network: known.map_or_else(new_name, |home| home.network.clone()),
+            has_volumes: has_volumes || known.is_some_and(|home| home.has_volumes),
+        };
+        if known != Some(&home) {
+            Arc::make_mut(&mut self.images.projects).insert(project.clone(), home);
+        }
+    }
+
+    /// Forgets the project of a pool that was just removed, if nothing of it remains.
+    pub(super) fn forget_unused_project(&mut self, pool: &Pool) {
+        if let Some(ContainerSpec { project, .. }) = colocated(pool)
+            && self.project_home(pool).is_some_and(|home| !home.has_volumes)
+            && self.project_pools(project).next().is_none()
+        {
+            Arc::make_mut(&mut self.images.projects).remove(project);
+        }
+    }
+
+    pub(super) fn move_project(&mut self, project: &Name, engine: Option<&Name>) -> Decision {
+        let is_new = !self.images.projects.contains_key(project);
+        if is_new && engine.is_some() {
+            self.room_for_project().map_err(Rejection::Quota)?;
+        }
+        let pools: Vec<_> = self.project_pools(project).cloned().collect();
+        let Some(name) = engine else {
+            if !pools.is_empty() {
+                return Err(Rejection::Busy(format!(
+                    "project `{project}` is in use: remove its agents, and wait until `quorate pool ls` no longer shows its pools"
+                )));
+            }
+            Arc::make_mut(&mut self.images.projects).remove(project);
+            return Ok(Outcome::Done);
+        };
+        let is_listed = self
+            .images
+            .policy
+            .as_ref()
+            .is_some_and(|policy| policy.engines.contains(name));
+        let Some(engine) = self.find_engine(name).filter(|_| is_listed).cloned() else {
+            return Err(Rejection::Busy(format!(
+                "`{name}` is not an engine of the image policy: `quorate pool images` lists them"
+            )));
+        };
+        // An admin names the engine in advance because the data is already there.
+        self.set_home(project, &engine, is_new);
+        for mut pool in pools.into_iter().map(Arc::unwrap_or_clone) {
+            let elsewhere = pool
+                .members
+                .iter()
+                .filter(|(_, member)| member.engine != engine.id);
+            for number in elsewhere.map(|(number, _)| *number).collect::<Vec<_>>() {
+                self.retire(
+                    &mut pool,
+                    number,
+                    "its project was moved to another engine",
+                    DRAINED_WITHIN,
+                );
+            }
+            pool.trouble = None;
+            self.put_pool(pool);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Whether another container of the same agent may have a port that this one publishes. The engine itself reports a conflict
+    /// with anything else.
+    pub(crate) fn waits_for_port(&self, pool: &Pool, number: u64) -> bool {
+        let Some((container, member)) = pool.container.as_ref().zip(pool.members.get(&number)) else {
+            return false;
+        };
+        let clashes = |other: &&Arc<Pool>| {
+            let mut theirs = other.container.iter().flat_map(|one| one.host_ports());
+            other.spec.service_agent() == pool.spec.service_agent()
+                && theirs.any(|port| container.host_ports().any(|own| own == port))
+        };
+        self.pool_container(pool, number).is_none()
+            && self.pools().filter(clashes).any(|other| {
+                other.members.iter().any(|(at, one)| {
+                    one.engine == member.engine && (one.leaving || self.pool_container(other, *at).is_some())
+                })
+            })
+    }
+
+    /// Whether a container is created and can start as soon as its predecessor is removed.
+    pub(crate) fn is_prepared(&self, pool: &Pool, number: u64) -> bool {
+        let member = pool.members.get(&number);
+        // On an engine that is gone it must fail like any other, or its project could never move.
+        let is_connected = |id| {
+            self.engine(id)
+                .is_some_and(|engine| engine.state == EngineState::Connected)
+        };
+        member.is_some_and(|one| one.is_prepared && !one.leaving && is_connected(one.engine))
+            && self.waits_for_port(pool, number)
+    }
+
+    /// The number of a pool's prepared container.
+    pub(crate) fn prepared_member(&self, pool: &Pool) -> Option<u64> {
+        pool.staying().find(|number| self.is_prepared(pool, *number))
+    }
+
+    /// Whether the container for a spec only waits for the agent's old container to be removed.
+    pub(in crate::state) fn has_prepared_container(&self, spec: &AgentSpec) -> bool {
+        let key = spec.has_host_port().then(|| spec.image_key()).flatten();
+        let pool = key.and_then(|key| self.image_pool(&key));
+        pool.is_some_and(|pool| self.prepared_member(pool).is_some())
+    }
+}
