@@ -53,7 +53,7 @@ use super::{
 };
 use crate::{
     client::ClientError,
-    model::{BundleId, Bundles, Name},
+    model::{BundleId, Bundles, Name, text::escaped},
 };
 
 /// How long a dry run waits for the cluster, which it can do without.
@@ -198,6 +198,9 @@ impl Deployment<'_> {
         for draft in &mut drafts {
             self.keep_earlier_command(draft).await?;
             notices::about_inference(draft);
+            for warning in notices::missing_settings(sources, draft) {
+                eprintln!("warning: {}", escaped(&warning));
+            }
         }
         let uses_launcher = |draft: &Draft| draft.commands.iter().any(|all| all.main.uses_launcher());
         let (code, git_commit) = pack_project(project.clone(), drafts.iter().any(uses_launcher)).await?;
@@ -271,8 +274,10 @@ impl Deployment<'_> {
             uploaded_bytes,
             changed: change.changed,
         };
-        if let Some((url, sources)) = deployed.url.as_ref().zip(sources).filter(|_| deployed.changed) {
-            notices::about_allowed_hosts(sources, url);
+        if let Some((agent, sources)) = exposed.as_ref().zip(sources).filter(|_| deployed.changed) {
+            for url in agent.url.iter().chain(&agent.host_url) {
+                notices::about_allowed_hosts(sources, url);
+            }
         }
         let result = match (deployed.changed, self.args.no_wait) {
             (false, _) => "is unchanged".to_owned(),

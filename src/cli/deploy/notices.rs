@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use ignore::gitignore::GitignoreBuilder;
 use serde_json::json;
 
-use super::{files::Listing, infer::Sources, specs::Draft};
+use super::{commands::platforms, files::Listing, infer::Sources, specs::Draft};
 use crate::model::{AgentKind, AgentSpec, DisconnectPolicy, ExposeProtocol, text::escaped};
 
 /// The most files that a notice names.
@@ -98,6 +98,41 @@ pub(super) fn about_inference(draft: &Draft) {
     }
 }
 
+/// Warnings about the settings that a hosting platform would provide, and that a spec lacks.
+pub(super) fn missing_settings(sources: &Sources<'_>, draft: &Draft) -> Vec<String> {
+    let (spec, mut found) = (&draft.spec, Vec::new());
+    let is_set = |name: &str| {
+        spec.env.contains_key(name) || spec.inputs().any(|(_, one)| one.env.as_deref() == Some(name))
+    };
+    let mut unset = platforms::variables(sources);
+    unset.retain(|name| !is_set(name));
+    if !unset.is_empty() {
+        let names = unset.join(", ");
+        found.push(format!(
+            "render.yaml sets variables that the agent lacks: {names}; pass them with --env or --secret"
+        ));
+    }
+    let release = draft
+        .commands
+        .as_ref()
+        .and_then(|commands| commands.release.as_ref());
+    let migrates = release.is_some_and(|command| command.words.iter().any(|word| word.contains("migrate")));
+    if migrates
+        && spec
+            .env
+            .keys()
+            .all(|name| name == "PORT" || name.starts_with("PYTHON"))
+        && spec.secrets.is_empty()
+    {
+        found.push(
+            "the release command migrates, but no database is configured, and its changes to an SQLite file are lost; pass a \
+             variable such as DATABASE_URL"
+                .into(),
+        );
+    }
+    found
+}
+
 /// The flag that makes a server reachable, if it is not exposed in a way that suits it.
 pub(super) fn exposure_hint(draft: &Draft) -> Option<String> {
     let (name, speaks) = (&draft.spec.name, draft.commands.as_ref()?.main.speaks?);
@@ -124,7 +159,7 @@ pub(super) fn about_allowed_hosts(sources: &Sources<'_>, url: &str) {
             .to_str()
             .and_then(|path| sources.text(path))
             .unwrap_or_default();
-        let is_local = matches!(host, "127.0.0.1" | "localhost")
+        let is_local = (matches!(host, "127.0.0.1" | "localhost") || host.ends_with(".localhost"))
             && code.contains("\nALLOWED_HOSTS = []")
             && code.contains("\nDEBUG = True");
         let is_allowed = is_local || [host, "'*'", "\"*\""].iter().any(|entry| code.contains(entry));

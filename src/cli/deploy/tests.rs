@@ -158,6 +158,32 @@ fn bundled_files_that_docker_ignores_are_named() {
 }
 
 #[test]
+fn settings_that_a_platform_would_provide_are_named() {
+    let files = [
+        ("Procfile", "web: ./serve\nrelease: python manage.py migrate"),
+        (
+            "render.yaml",
+            "services: [{envVars: [{key: DATABASE_URL}, {key: PYTHON_VERSION}]}]",
+        ),
+    ];
+    let (tree, listing) = (tree(&files), &Default::default());
+    let location = &project(&tree, "shop").unwrap().location;
+    let sources = Sources {
+        location,
+        dir: &location.root,
+        listing,
+    };
+    let warnings =
+        |line| notices::missing_settings(&sources, &plan_of(&files, line).unwrap().agents[0].0).join("\n");
+    let bare = warnings("shop");
+    assert!(
+        bare.contains("lacks: DATABASE_URL;") && bare.contains("SQLite"),
+        "{bare}"
+    );
+    assert_eq!(warnings("shop --env DATABASE_URL=postgres://db"), "");
+}
+
+#[test]
 fn a_repository_has_one_name_without_credentials() {
     for url in [
         "https://me:secret@git.example/acme/shop.git",

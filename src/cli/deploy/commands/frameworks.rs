@@ -101,7 +101,21 @@ pub(super) fn find(
     let named = found
         .into_iter()
         .map(|(path, command)| (path.display().to_string(), command));
-    only(named.collect(), "web applications")
+    let found = only(named.collect(), "web applications")?;
+    // The server behind a package's script may be in a module of any name.
+    let behind_script = || {
+        sources
+            .only_script()
+            .filter(|_| sources.mentions("\"mcp") || sources.mentions("\"fastmcp"))?;
+        let modules = sources
+            .own_files()
+            .filter(|path| !OTHER_DIRECTORIES.iter().any(|dir| path.starts_with(dir)));
+        let mut modules = modules
+            .filter(|path| path.extension().is_some_and(|end| end == "py"))
+            .take(MAX_CANDIDATES);
+        modules.find_map(|path| mcp(sources, path, &sources.text(path.to_str()?)?, protocol))
+    };
+    Ok(found.or_else(behind_script))
 }
 
 fn django(sources: &Sources<'_>) -> Result<Option<Command>, CliError> {

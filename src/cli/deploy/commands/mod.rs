@@ -1,10 +1,11 @@
-//! Chooses the commands of a project: those of its `Procfile`, else that of its framework, else its [main program](super::infer).
+//! Chooses the commands of a project: those of its `Procfile` or hosting platform, else that of its framework, else its [main program](super::infer).
 //!
 //! Python's web applications are started by `serve.py`, which travels in the code bundle. It selects a server among the installed
 //! ones, and applies the gateway's path prefix.
 
 mod frameworks;
 mod node;
+pub(super) mod platforms;
 mod procfile;
 mod shell;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Reads a `Procfile`, whose lines have the form `TYPE: COMMAND`.
 
-use super::{Command, Listens, frameworks, node, shell};
+use super::{Command, Listens, frameworks, node, platforms, shell};
 use crate::{
     cli::{CliError, deploy::infer::Sources},
     model::ExposeProtocol,
@@ -63,6 +63,11 @@ fn entries(text: &str) -> Result<Vec<(&str, &str)>, CliError> {
 pub(super) fn read(sources: &Sources<'_>, selected: Option<&[String]>) -> Result<Procfile, CliError> {
     let text = sources.manifest("Procfile");
     let mut entries = entries(&text)?;
+    let start = entries
+        .is_empty()
+        .then(|| platforms::start_command(sources))
+        .flatten();
+    entries.extend(start.as_deref().map(|line| ("web", line)));
     let release = entries.iter().position(|(kind, _)| *kind == "release");
     let release = release.map(|at| entries.remove(at).1);
     let is_listed = |name: &&String| entries.iter().any(|(kind, _)| *kind == name.as_str());

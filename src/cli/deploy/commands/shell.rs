@@ -62,6 +62,14 @@ pub(super) fn command(line: &str, launch: impl Fn(&str) -> Option<String>) -> Co
             .map_or(("", rest), |rest| ("exec ", rest));
         let inner = RUNNERS.iter().find_map(|runner| rest.strip_prefix(runner));
         let rest = inner.filter(|inner| !inner.starts_with('-')).unwrap_or(rest);
+        // Heroku runs the line with bash. Other shells have no `source`, and `.` does not search the working directory.
+        let sourced =
+            rest.strip_prefix("source ")
+                .map(|file| match file.starts_with(['/', '$', '~', '"', '\'']) {
+                    true => format!(". {file}"),
+                    false => format!(". ./{file}"),
+                });
+        let rest = sourced.as_deref().unwrap_or(rest);
         // Many systems have no `python`.
         let rest = rest
             .strip_prefix("python ")

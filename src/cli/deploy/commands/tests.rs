@@ -32,6 +32,57 @@ fn frameworks_are_recognised_in_their_usual_layouts() {
     );
     let cases: &[(Files<'_>, &str)] = &[
         (&[("app.py", FLASK)], "SERVE wsgi app:app"),
+        (
+            &[
+                ("app.py", FLASK),
+                ("railway.toml", "deploy.startCommand = 'gunicorn mysite.wsgi:app'"),
+            ],
+            "SERVE wsgi app:app",
+        ),
+        (
+            &[("Procfile", "web: source setup.sh && ./serve")],
+            "sh -c . ./setup.sh && exec ./serve",
+        ),
+        (
+            &[
+                ("main.py", FASTAPI),
+                (
+                    "railway.json",
+                    r#"{"deploy": {"startCommand": "hypercorn main:app"}}"#,
+                ),
+            ],
+            "hypercorn main:app",
+        ),
+        (
+            &[
+                ("app.py", FLASK),
+                (
+                    "render.yaml",
+                    "services: [{type: worker, startCommand: a}, {type: web, startCommand: b c}]",
+                ),
+            ],
+            "b c",
+        ),
+        (
+            &[
+                ("app.py", FLASK),
+                (
+                    "render.yaml",
+                    "services: [{type: web, rootDir: api, startCommand: b}]",
+                ),
+            ],
+            "SERVE wsgi app:app",
+        ),
+        (
+            &[
+                (
+                    "pyproject.toml",
+                    "[project]\ndependencies = [\"mcp\"]\nscripts.sum = 'sum:main'",
+                ),
+                ("sum/tools.py", &http),
+            ],
+            "SERVE mcp sum",
+        ),
         (&[("hello.py", FLASK), ("models.py", "")], "SERVE wsgi hello:app"),
         (&[("blog/__init__.py", factory)], "SERVE wsgi blog:create_app()"),
         (
