@@ -253,7 +253,7 @@ impl Attempt<'_> {
                 self.alternatives()
             );
             InstallError::Build(CliError::local(what, next))
-        } else if output.contains("does not satisfy Python") {
+        } else if output.contains("does not satisfy Python") || output.contains(" requires Python ") {
             let next = format!(
                 "a package does not support Python {}, which the agent's containers have: add a container with a version that it \
                  names, or pass an image with one, such as `--image python:3.13-slim`",
