@@ -161,8 +161,23 @@ fn without_procfile(sources: &Sources<'_>, wishes: &Wishes<'_>) -> Result<Option
     }
     match sources.find_program() {
         Ok(Some(Program::Asgi(app))) => Ok(Some(frameworks::web("asgi", &[&app]))),
-        Ok(Some(Program::Command(words))) => Ok(Some(node::classify(sources, Command::of(words)))),
+        Ok(Some(Program::Command(mut words))) => {
+            if let [shell, script] = &mut words[..]
+                && shell == "sh"
+                && sources.text(script).is_some_and(|text| is_for_bash(&text))
+            {
+                *shell = "bash".into();
+            }
+            Ok(Some(node::classify(sources, Command::of(words))))
+        }
         // Several applications are the better explanation.
         undecided => framework.and(undecided.map(|_| None)),
     }
+}
+
+fn is_for_bash(script: &str) -> bool {
+    script
+        .lines()
+        .next()
+        .is_some_and(|first| first.starts_with("#!") && first.contains("bash"))
 }

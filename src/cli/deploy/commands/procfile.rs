@@ -129,7 +129,7 @@ fn web(sources: &Sources<'_>, line: &str) -> Command {
         true => ExposeProtocol::Mcp,
         false => ExposeProtocol::Http,
     };
-    let listens = match shell::fixed_port(line) {
+    let listens = match shell::fixed_port(line).or_else(|| configured_port(sources, line)) {
         _ if is_gradio && command.words[0] != "sh" => Listens::OnOption,
         Some(port) => Listens::On(port),
         None => Listens::OnVariable,
@@ -138,4 +138,32 @@ fn web(sources: &Sources<'_>, line: &str) -> Command {
         needs_affinity: is_gradio || line.contains("streamlit run "),
         ..command.serving(protocol, listens)
     }
+}
+
+/// The fixed port in gunicorn's configuration file, unless the command line has an address of its own.
+fn configured_port(sources: &Sources<'_>, line: &str) -> Option<u16> {
+    let words: Vec<_> = line.split([' ', '=']).collect();
+    if !words.contains(&"gunicorn") || words.contains(&"-b") || words.contains(&"--bind") {
+        return None;
+    }
+    let named = words.windows(2).find(|pair| matches!(pair[0], "-c" | "--config"));
+    let file = named.map_or("gunicorn.conf.py", |pair| pair[1]);
+    let code = sources.text(file.trim_start_matches("./"))?;
+    let value = |line: &str| {
+        Some(
+            line.strip_prefix("bind")?
+                .trim_start()
+                .strip_prefix('=')?
+                .to_owned(),
+        )
+    };
+    let address = code
+        .lines()
+        .find_map(value)
+        .filter(|address| !address.contains('('))?;
+    let port = address
+        .rsplit_once(':')?
+        .1
+        .trim_end_matches(['"', '\'', ']', ' ']);
+    port.parse().ok().filter(|port| *port > 0)
 }

@@ -32,6 +32,7 @@ fn frameworks_are_recognised_in_their_usual_layouts() {
     );
     let cases: &[(Files<'_>, &str)] = &[
         (&[("app.py", FLASK)], "SERVE wsgi app:app"),
+        (&[("app.sh", "#!/usr/bin/env bash\n")], "bash app.sh"),
         (
             &[
                 ("app.py", FLASK),
@@ -307,4 +308,18 @@ fn the_commands_of_the_last_release_are_still_known() {
         "uvicorn app:app --host 0.0.0.0 --port 8000"
     );
     assert!(earlier(FASTAPI, "shop --expose http").unwrap().contains("--uds"));
+}
+
+#[test]
+fn a_port_in_the_configuration_of_gunicorn_is_used() {
+    for (options, bind, port) in [
+        ("-c web.py", "bind = '0.0.0.0:8080'", 8080),
+        ("--config=./web.py", "bind = ['[::]:8080']", 8080),
+        ("-c web.py", "bind = os.getenv('BIND', '0.0.0.0:8080')", 8000),
+        ("-c web.py -b :$PORT", "bind = '0.0.0.0:8080'", 8000),
+    ] {
+        let line = format!("web: gunicorn {options} app:app");
+        let specs = specs_of(&[("Procfile", &line), ("web.py", bind)], "shop").unwrap();
+        assert_eq!(specs[0].ports, [port], "{options} {bind}");
+    }
 }
