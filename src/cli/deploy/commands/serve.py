@@ -100,7 +100,7 @@ def collect_static_files() -> None:
     is_unused = "without having set the STATIC_ROOT" in done.stderr or "Unknown command" in done.stderr
     if done.returncode and not is_unused:
         sys.stderr.write(done.stderr)
-        sys.exit("quorate: `manage.py collectstatic` failed; pass any missing setting with --env, or --env DISABLE_COLLECTSTATIC=1")
+        sys.exit("quorate: `manage.py collectstatic` failed; pass missing settings with --env, or set DISABLE_COLLECTSTATIC=1")
 
 
 def with_static_files(app: Any, handler: str) -> Any:
