@@ -22,6 +22,7 @@ use crate::model::{
 pub(crate) const SERVICE_LABEL: &str = "quorate.service";
 
 /// The directory in a service's container to which the links of [`ContainerSpec::secrets`] point.
+#[cfg(feature = "program")]
 pub(crate) const SECRETS_LINK: &str = "/dev/shm/quorate-secrets";
 
 /// The most entries of each list in a [`ContainerSpec`].
@@ -207,6 +208,7 @@ pub(crate) fn is_default_secret_path(path: &str) -> bool {
 
 impl ContainerSpec {
     /// A spec that asks for nothing but containers of its own.
+    #[cfg(feature = "program")]
     pub(crate) fn of_project(project: Name) -> Self {
         Self {
             project,

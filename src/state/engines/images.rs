@@ -191,6 +191,7 @@ impl State {
     }
 
     /// Whether a pool belongs to earlier `container` settings, so that no new replica will use it.
+    #[cfg(feature = "program")]
     pub(crate) fn is_earlier_service(&self, pool: &Pool) -> bool {
         pool.container.is_some() && !self.index.image_users.contains_key(&pool.spec.image_key())
     }
