@@ -205,12 +205,13 @@ pub async fn serve<S: Serve>(listener: Listener, limits: Limits, service: S, shu
         let front = Arc::clone(&front);
         connections.spawn(async move {
             let _place = place;
-            let connection = async {
+            // Pinned here, because each `async fn` that took it by value would keep room for another copy.
+            let connection = pin!(async {
                 match stream {
                     Accepted::Tcp(stream) => secure(stream, from, &guard, &front).await,
                     Accepted::Unix(stream) => drive(stream, from, false, &guard, &front).await,
                 }
-            };
+            });
             guard.stay(connection).await;
         });
     }
@@ -259,12 +260,13 @@ async fn secure<S: Serve>(stream: TcpStream, from: Option<IpAddr>, guard: &S::Gu
             Err(_) => tracing::debug!(?from, "closed a connection that sent no data"),
         };
     };
-    let secured = async {
+    // The handshake and the TLS stream take kilobytes. Boxes keep them out of this future, which lasts as long as the connection.
+    let secured = Box::pin(async {
         if begins_with_tls(&stream).await? {
-            return guard.shake_hands(acceptor, stream).await.map(Some);
+            return Ok(Some(Box::new(guard.shake_hands(acceptor, stream).await?)));
         }
         tell_of_tls(stream).await.map(|()| None)
-    };
+    });
     match timeout(front.limits.handshake, secured).await {
         Ok(Ok(None)) => tracing::debug!(?from, "rejected a plain HTTP request on the HTTPS port"),
         Ok(Ok(Some(stream))) => {
@@ -316,7 +318,7 @@ where
     // it could while the protocol is guessed.
     let ended = if http2 {
         let noted = TrackedConnection::new(TokioIo::new(Unvectored::new(stream)), &activity);
-        let connection = http2_builder().serve_connection(noted, service);
+        let connection = pin!(http2_builder().serve_connection(noted, service));
         let mut served = pin!(until_closed(
             connection,
             &signal,
@@ -337,7 +339,7 @@ where
             .serve_connection(noted, service)
             .with_upgrades();
         until_closed(
-            connection,
+            pin!(connection),
             &signal,
             http1::UpgradeableConnection::graceful_shutdown,
         )
@@ -349,11 +351,15 @@ where
 }
 
 /// Serves a connection until it ends or is cut off; `finish` lets it end after the requests under way.
-async fn until_closed<C>(connection: C, signal: &CloseSignal, finish: fn(Pin<&mut C>)) -> hyper::Result<()>
+async fn until_closed<C>(
+    mut connection: Pin<&mut C>,
+    signal: &CloseSignal,
+    finish: fn(Pin<&mut C>),
+) -> hyper::Result<()>
 where
     C: Future<Output = hyper::Result<()>>,
 {
-    let (mut connection, mut receiver) = (pin!(connection), Receiver::default());
+    let mut receiver = Receiver::default();
     // This is polled with every step of every request, so it looks at one word and the connection.
     let ended = poll_fn(|context| {
         match receiver.receive(signal, context) {

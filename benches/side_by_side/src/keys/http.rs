@@ -176,7 +176,8 @@ pub async fn first_output(containers: &Containers, options: &Options, report: &m
 
 /// Opens all streams, and passes chunks through each in turn. Reports the largest growth of each manager's resident memory.
 pub async fn streams(containers: &Containers, options: &Options, report: &mut Report) -> Result<()> {
-    make_room(options.requests)?;
+    // A manager keeps up to 2,048 files for itself, and allows its gateway a connection for every six of the others.
+    make_room(6 * options.requests + 2048).context("the gateway would reject some of the streams")?;
     let (mut chat, count) = (Chat::start(containers, options).await?, options.requests);
     let resident = |offset: usize| {
         containers

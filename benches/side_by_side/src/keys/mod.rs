@@ -49,8 +49,11 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, report: &mut 
         let name = format!("{row:?}").to_lowercase();
         report.progress.doing(format!("{name}: starting the cluster"));
         let configure = |target: Quorate| match row {
-            // One token and one address stand for all callers.
-            Row::Output | Row::Streams => target.with_gateways(Transport::Tls, &["max_per_client=4096"]),
+            // One token and one address stand for all callers, as behind a load balancer.
+            Row::Output | Row::Streams => target.with_gateways(
+                Transport::Tls,
+                &["max_per_client=4096", r#"trusted_proxies=["127.0.0.0/8"]"#],
+            ),
             _ => target,
         };
         let containers =
