@@ -20,7 +20,7 @@ use super::{
     connection::error::CallError,
     pools::{PoolEngine, PoolError, changed, of_making},
 };
-use crate::model::{ContainerSpec, MAX_CONTAINER_ENTRIES, Mount, MountKind, Pool, digest::Digest};
+use crate::model::{ContainerSpec, MAX_CONTAINER_ENTRIES, Mount, MountKind, Pool};
 
 /// The time limit for copying a project's files into a container.
 const COPY: Duration = Duration::from_secs(600);
@@ -56,7 +56,7 @@ impl PoolEngine {
             }
         }
         let kept = self
-            .image_volumes(pool, spec, body.image.as_deref().unwrap_or_default())
+            .image_volumes(pool, body.image.as_deref().unwrap_or_default())
             .await?;
         let (paths, others): (Vec<_>, Vec<_>) = spec
             .mounts
@@ -98,15 +98,10 @@ impl PoolEngine {
     }
 
     /// The project's volumes for the `VOLUME` paths of an image, if the spec asks for them.
-    async fn image_volumes(
-        &self,
-        pool: &Pool,
-        spec: &ContainerSpec,
-        image: &str,
-    ) -> Result<Vec<Mount>, PoolError> {
-        if !spec.keeps_image_volumes {
+    pub(crate) async fn image_volumes(&self, pool: &Pool, image: &str) -> Result<Vec<Mount>, PoolError> {
+        let Some(spec) = pool.container.as_ref().filter(|spec| spec.keeps_image_volumes) else {
             return Ok(Vec::new());
-        }
+        };
         let config = self.connection.inspect_image(image).await?.config;
         let paths = config
             .and_then(|config| config.volumes)
@@ -117,21 +112,11 @@ impl PoolEngine {
                 .iter()
                 .any(|one| Path::new(&one.target) == Path::new(path))
         };
-        let volume = |target: String| {
-            let (agent, mut hash) = (pool.spec.service_agent().unwrap_or_default(), Digest::default());
-            hash.update(target.trim_end_matches('/').as_bytes());
-            Mount {
-                kind: MountKind::Volume,
-                source: format!("{agent}-{:.8}", hash.finish().id.to_string()),
-                target,
-                read_only: false,
-                driver_opts: Default::default(),
-            }
-        };
+        let agent = pool.spec.service_agent().unwrap_or_default();
         Ok(paths
-            .filter(|path| !is_mounted(path))
+            .filter(|path| !is_mounted(path) && !Mount::is_disposable(path))
             .take(MAX_CONTAINER_ENTRIES)
-            .map(volume)
+            .map(|path| Mount::unnamed_volume(agent, path))
             .collect())
     }
 

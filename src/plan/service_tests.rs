@@ -387,3 +387,22 @@ fn an_admin_chooses_among_several_engines_for_a_volume_that_may_exist() {
     move_project(&mut bench, Some("e2")).unwrap();
     grow(&mut bench, 1, 2).unwrap();
 }
+
+#[test]
+fn the_volumes_of_an_image_tie_a_project_only_once_they_are_found() {
+    let mut bench = with_two_engines();
+    for id in [1, 2] {
+        deploy(&mut bench, id, json!({"keeps_image_volumes": true})).unwrap();
+        create_pool(&mut bench, id);
+        grow(&mut bench, id, id).unwrap();
+    }
+    for id in [2, 1] {
+        assert!(bench.state.may_need_volume_claim(&pool(&bench, id), 1));
+        step(&mut bench, id, PoolStep::ClaimVolumes(1)).unwrap();
+    }
+    assert!(!bench.state.may_need_volume_claim(&pool(&bench, 2), 1));
+    assert_eq!([1, 2].map(|id| pool(&bench, id).staying().count()), [0, 1]);
+    set_engine(&mut bench, 2, EngineState::Unreachable);
+    retire(&mut bench, 2);
+    grow(&mut bench, 2, 1).unwrap_err();
+}

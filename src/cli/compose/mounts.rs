@@ -28,17 +28,6 @@ const ENTRY_KEYS: [&str; 8] = [
     "consistency",
 ];
 
-/// Images of databases. Their `VOLUME` is kept even if the file names none, as Docker Compose keeps it.
-const DATABASES: [&str; 7] = [
-    "postgres",
-    "postgis",
-    "pgvector",
-    "timescaledb",
-    "mysql",
-    "mariadb",
-    "mongo",
-];
-
 pub(super) fn mount(kind: MountKind, source: &str, target: &str) -> Mount {
     Mount {
         kind,
@@ -108,7 +97,6 @@ fn entry(value: &Value) -> Result<Entry, Finding> {
 /// Translates the mounts of a service that runs `image`. The configs and secrets must have been added.
 pub(super) fn translate(project: &Project<'_>, image: &str, keys: &mut Keys<'_>, request: &mut Request) {
     let image = repository(image).rsplit('/').next().unwrap_or_default();
-    request.container.keeps_image_volumes = DATABASES.contains(&image);
     // An entry of a later file replaces one with the same target.
     let (mut entries, mut has_options) = (BTreeMap::new(), false);
     for text in keys.read("tmpfs", texts).unwrap_or_default() {

@@ -85,6 +85,7 @@ pub(super) fn fit(cluster: &Cluster, service: &mut Service, publish_all: bool, r
     };
     fitting.build();
     fitting.mounts();
+    fitting.unnamed_volumes();
     fitting.files();
     fitting.privileges();
     fitting.user();
@@ -199,7 +200,6 @@ impl Fitting<'_> {
             );
             self.note(Unsupported, "volumes", &text);
         }
-        self.request.container.keeps_image_volumes &= self.spec.replicas == 1;
         mounts.retain(|one| {
             let consequence = format!("{} is not mounted", one.target);
             let is_needed = one.kind != MountKind::Tmpfs && !TIME_ZONE_FILES.contains(&one.source.as_str());
@@ -211,6 +211,26 @@ impl Fitting<'_> {
                 .all(|grant| self.allows(grant, severity, "volumes", &consequence))
         });
         self.request.container.mounts = mounts;
+    }
+
+    /// Docker Compose passes unnamed volumes on to a service's next container. Here they become volumes of the project.
+    fn unnamed_volumes(&mut self) {
+        let container = &mut self.request.container;
+        container.keeps_image_volumes = self.spec.replicas == 1;
+        let has_data = |one: &&mut Mount| {
+            one.kind == MountKind::Anonymous && !one.read_only && !Mount::is_disposable(&one.target)
+        };
+        for one in container.mounts.iter_mut().filter(has_data) {
+            if self.spec.replicas == 1 {
+                *one = Mount::unnamed_volume(&self.spec.name, one.target.clone());
+            } else {
+                let text = format!(
+                    "each replica's {} would be deleted with its container; use a named volume, or `tmpfs`",
+                    one.target
+                );
+                self.report.note(Unsupported, self.name, "volumes", &text);
+            }
+        }
     }
 
     fn files(&mut self) {
@@ -415,6 +435,17 @@ impl Fitting<'_> {
             );
         }
         let plain = ContainerSpec::of_project(self.request.container.project.clone());
+        // Giving an existing agent its own container only to keep the image's volumes would discard the present ones.
+        let others = ContainerSpec {
+            keeps_image_volumes: false,
+            ..self.request.container.clone()
+        };
+        if others == plain
+            && self.request.files.is_empty()
+            && self.current.is_some_and(|one| one.container.is_none())
+        {
+            self.request.container = others;
+        }
         let mut fields = json!(self.request.container);
         self.request
             .overrides

@@ -208,8 +208,8 @@ fn a_setting_needs_its_grant_and_the_finding_names_it() {
             "{keys}: {findings}"
         );
         assert_eq!(
-            (findings.starts_with('!'), service.spec.container),
-            (rejects, None),
+            (findings.starts_with('!'), json!(service.spec.container)),
+            (rejects, json!({"project": "shop", "keeps_image_volumes": true})),
             "{keys}"
         );
     }
@@ -371,5 +371,25 @@ fn viewers_do_not_see_the_options_of_a_volume() {
     assert_eq!(
         spec.container.as_ref().unwrap().mounts[0].driver_opts["type"],
         "(hidden)"
+    );
+}
+
+#[test]
+fn unnamed_volumes_are_kept_unless_they_hold_packages() {
+    let (dir, keys) = (Path::new("/shop"), "volumes: [/app/node_modules, /uploads]");
+    let container = one(&cluster(&ALL), dir, keys).0.spec.container.unwrap();
+    let kept = Vec::from_iter(container.mounts.iter().map(|one| one.is_persistent()));
+    assert_eq!((kept, container.keeps_image_volumes), (vec![false, true], true));
+    let (_, findings) = one(&cluster(&ALL), dir, &format!("{keys}, scale: 2"));
+    assert!(
+        findings.starts_with("!services.web.volumes: each replica's /uploads"),
+        "{findings}"
+    );
+
+    // An agent from before the upgrade stays in its container.
+    let (earlier, _) = one(&Cluster::default(), dir, "init: true");
+    assert_eq!(
+        one(&running(cluster(&[]), &earlier), dir, "init: true").0.spec,
+        earlier.spec
     );
 }

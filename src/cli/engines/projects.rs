@@ -48,7 +48,10 @@ pub(super) async fn run(context: &Context, args: ProjectArgs) -> Result<(), CliE
     list.projects.retain(|other, _| other == name.as_str());
     let done = match (&args.move_to, list.projects.is_empty()) {
         (Some(engine), _) => format!("project {name} runs on engine {engine} from now on"),
-        (None, true) => return Err(CliError::missing(format!("project {name} is not on any engine"))),
+        (None, true) => {
+            return Err(CliError::missing(format!("project {name} is not on any engine"))
+                .listed_by(Some("pool projects")));
+        }
         (None, false) if args.forget => format!("project {name} was forgotten"),
         (None, false) => return output.rows(&Vec::from_iter(&list.projects), &list),
     };

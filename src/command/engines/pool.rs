@@ -75,7 +75,7 @@ impl PoolCommand {
             Self::SetImagePolicy { policy, .. } if policy.needs_v3() => 3,
             Self::MoveProject { .. }
             | Self::Step {
-                step: PoolStep::Prepared(_),
+                step: PoolStep::Prepared(_) | PoolStep::ClaimVolumes(_),
                 ..
             } => 3,
             Self::Create { spec, .. } | Self::Update { spec, .. } if !spec.volumes.is_empty() => 2,
@@ -136,4 +136,6 @@ pub enum PoolStep {
     Blocked(String),
     /// A container was created, and can start as soon as its predecessor releases their published port.
     Prepared(u64),
+    /// The image of a container that is about to be created has volumes, which tie its project to one engine.
+    ClaimVolumes(u64),
 }

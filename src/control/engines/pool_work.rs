@@ -181,9 +181,12 @@ async fn carry_out(
                 Some(id) => engine.load(id, read_bundle.files_of(state, pool), turn).await?,
                 None => digest.clone(),
             };
-            if pool.container.is_none() {
-                let made = engine.make_with(pool, number, &image, login.as_ref(), program);
-                return made.await.map(|()| None);
+            // The log records where the data will be before any of it is written.
+            if state.may_need_volume_claim(pool, number) {
+                let present = engine.provide(&image, login.as_ref()).await?;
+                if !engine.image_volumes(pool, &present).await?.is_empty() {
+                    return Ok(Some(PoolStep::ClaimVolumes(number)));
+                }
             }
             let (name, home) = (pool.member_name(number), state.project_home(pool));
             let network = home.map(|home| home.network.as_str());

@@ -203,7 +203,7 @@ impl PoolEngine {
     }
 
     /// Makes sure that the engine has a pinned image, and returns a reference to it.
-    pub(in crate::engine) async fn provide(
+    pub(crate) async fn provide(
         &self,
         pinned: &str,
         login: Option<&RegistryLogin>,

@@ -59,6 +59,7 @@ pub struct ContainerSpec {
     #[schema(max_items = 64)]
     pub mounts: Vec<Mount>,
     /// Give each `VOLUME` of the image that `mounts` does not cover a volume of the project, so that its data outlives the container.
+    /// The first such volume ties the project to its engine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_image_volumes: bool,
     /// A tar archive, plain or compressed with gzip, that is unpacked at `/` before the container starts. Needs the grant
@@ -153,6 +154,29 @@ pub enum MountKind {
 }
 
 impl Mount {
+    /// The project's volume for a path that an agent mounts without a name, or that is a `VOLUME` of its image.
+    #[cfg(feature = "program")]
+    pub(crate) fn unnamed_volume(agent: &str, target: String) -> Self {
+        let mut hash = crate::model::digest::Digest::default();
+        hash.update(target.trim_end_matches('/').as_bytes());
+        Self {
+            kind: MountKind::Volume,
+            source: format!("{agent}-{:.8}", hash.finish().id.to_string()),
+            target,
+            read_only: false,
+            driver_opts: BTreeMap::new(),
+        }
+    }
+
+    /// Whether a path conventionally holds packages, build output or temporary files. An unnamed volume there is not kept, because
+    /// it would hide the files of the next image.
+    #[cfg(feature = "program")]
+    pub(crate) fn is_disposable(target: &str) -> bool {
+        const NAMES: &str = "node_modules .venv venv vendor __pycache__ .next .nuxt .svelte-kit .angular .cache build dist target tmp";
+        let name = target.trim_end_matches('/').rsplit('/').next();
+        NAMES.split(' ').any(|known| Some(known) == name)
+    }
+
     /// Whether its data outlives the container.
     pub(crate) fn is_persistent(&self) -> bool {
         match self.kind {
@@ -229,8 +253,9 @@ impl ContainerSpec {
         }
     }
 
+    /// Whether `mounts` has persistent data. Only the engine knows whether the image has volumes too.
     pub(crate) fn has_volumes(&self) -> bool {
-        self.keeps_image_volumes || self.mounts.iter().any(Mount::is_persistent)
+        self.mounts.iter().any(Mount::is_persistent)
     }
 
     /// Whether it must run on its project's engine.

@@ -31,7 +31,7 @@ pub(in crate::runner) struct InputFiles {
     pub in_memory: bool,
     pub owner: Option<Account>,
     /// Whether the agent has the container to itself, and all users there may read its secrets.
-    pub is_shared: bool,
+    pub is_world_readable: bool,
 }
 
 impl InputFiles {
@@ -63,7 +63,7 @@ impl InputFiles {
                 ));
             }
         }
-        if self.is_shared {
+        if self.is_world_readable {
             // The link of an earlier placement is replaced. Creating the new one reports any real problem.
             let _ = fs::remove_file(SECRETS_LINK);
             symlink(self.dir.join(SECRETS), SECRETS_LINK)
@@ -93,7 +93,7 @@ impl InputFiles {
             .mode(0o400)
             .open(&new)?;
         file.write_all(&value.bytes)?;
-        if self.is_shared {
+        if self.is_world_readable {
             file.set_permissions(fs::Permissions::from_mode(0o444))?;
         }
         fchown(

@@ -114,7 +114,7 @@ impl Setup {
             dir: facilities.dirs.memory(id),
             in_memory: facilities.dirs.has_memory(),
             owner: place.confinement.user,
-            is_shared: spec.container.as_ref().is_some_and(|one| !one.secrets.is_empty()),
+            is_world_readable: spec.container.as_ref().is_some_and(|one| !one.secrets.is_empty()),
         };
         passable(&files.dir).map_err(failed)?;
         let (listener, api) =

@@ -61,6 +61,7 @@ impl Inherited {
     }
 
     /// The image's `WORKDIR`, if a spec runs the image's default command. That command was written for it, and not for a bundle.
+    /// A Compose service that runs as the image's user starts there with any command.
     pub(in crate::runner) fn dir_of_default_command(&self, spec: &AgentSpec) -> Option<PathBuf> {
         // As in Docker. A program that changes its user could not enter the agent's own directory.
         if spec.working_dir.is_none()

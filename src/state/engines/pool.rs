@@ -292,6 +292,7 @@ impl State {
                     .entry(*number)
                     .and_modify(|member| member.is_prepared = true);
             }
+            PoolStep::ClaimVolumes(number) => holds(self.claim_volumes(pool, *number).is_some())?,
             PoolStep::Removed(number) => {
                 holds(pool.members.get(number).is_some_and(|member| member.leaving))?;
                 pool.members.remove(number);

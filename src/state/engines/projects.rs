@@ -18,22 +18,27 @@ use crate::{
 /// The most projects whose engine the cluster remembers.
 const MAX_PROJECTS: usize = 1_000;
 
-/// The settings of a pool whose containers must run on their project's engine.
-fn colocated(pool: &Pool) -> Option<&ContainerSpec> {
-    pool.container
-        .as_deref()
-        .filter(|container| container.needs_home())
-}
-
 impl State {
+    /// The settings of a pool whose containers must run on their project's engine.
+    fn colocated<'a>(&self, pool: &'a Pool) -> Option<&'a ContainerSpec> {
+        let has_data = |project: &Name| {
+            self.images
+                .projects
+                .get(project)
+                .is_some_and(|home| home.has_volumes)
+        };
+        let container = pool.container.as_deref();
+        container.filter(|one| one.needs_home() || one.keeps_image_volumes && has_data(&one.project))
+    }
+
     /// The engine of a pool's project, if its containers must run there and it has been chosen.
     pub(crate) fn project_home(&self, pool: &Pool) -> Option<&ProjectHome> {
-        self.images.projects.get(&colocated(pool)?.project)
+        self.images.projects.get(&self.colocated(pool)?.project)
     }
 
     fn project_pools<'a>(&'a self, project: &'a Name) -> impl Iterator<Item = &'a Arc<Pool>> {
         self.pools()
-            .filter(move |pool| colocated(pool).is_some_and(|one| one.project == *project))
+            .filter(move |pool| self.colocated(pool).is_some_and(|one| one.project == *project))
     }
 
     /// Whether a project has a container on this engine that is not being removed.
@@ -49,7 +54,7 @@ impl State {
 
     /// The engine for a new container of a project's pool, or why it must wait. It is `None` if any engine will do.
     pub(crate) fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
-        let (container, project) = colocated(pool).map(|one| (one, &one.project))?;
+        let (container, project) = self.colocated(pool).map(|one| (one, &one.project))?;
         let is_shared = |one: &Mount| matches!(one.kind, MountKind::Named | MountKind::External);
         if let Some(home) = self.images.projects.get(project) {
             let name = &home.engine;
@@ -99,7 +104,7 @@ impl State {
 
     /// Records the engine of a pool's new containers as that of its project. Returns false if they must not be created there.
     pub(super) fn settle_project(&mut self, pool: &Pool, engines: &[EngineId]) -> bool {
-        let Some(container) = colocated(pool) else {
+        let Some(container) = self.colocated(pool) else {
             return true;
         };
         let chosen = self.project_engine(pool).and_then(Result::ok);
@@ -109,6 +114,42 @@ impl State {
         };
         self.set_home(&container.project, &engine, container.has_volumes());
         true
+    }
+
+    /// Whether a new container needs a `ClaimVolumes` step if its image has volumes.
+    #[cfg(feature = "program")]
+    pub(crate) fn may_need_volume_claim(&self, pool: &Pool, number: u64) -> bool {
+        let home = self.project_home(pool).filter(|home| home.has_volumes);
+        let claimed = home
+            .and_then(|home| self.home_engine(home))
+            .map(|engine| engine.id);
+        pool.container.as_ref().is_some_and(|one| one.keeps_image_volumes)
+            && claimed != pool.members.get(&number).map(|member| member.engine)
+    }
+
+    /// Ties a project to its engine, or to that of this container if it has none. Returns `None` if the container is gone.
+    pub(super) fn claim_volumes(&mut self, pool: &mut Pool, number: u64) -> Option<()> {
+        let member = pool.members.get(&number).filter(|member| !member.leaving)?;
+        let own = self.engine(member.engine)?.clone();
+        let project = pool.container.as_ref()?.project.clone();
+        if let Some(home) = Arc::make_mut(&mut self.images.projects).get_mut(&project) {
+            home.has_volumes = true;
+        } else if let Err(why) = self.room_for_project() {
+            pool.trouble = Some(why);
+            return Some(());
+        } else {
+            self.set_home(&project, &own, true);
+        }
+        let home = self.project_home(pool).and_then(|home| self.home_engine(home));
+        if home.is_none_or(|engine| engine.id != own.id) {
+            self.retire(
+                pool,
+                number,
+                "its volumes belong on its project's engine",
+                DRAINED_WITHIN,
+            );
+        }
+        Some(())
     }
 
     fn set_home(&mut self, project: &Name, engine: &Engine, has_volumes: bool) {
@@ -131,7 +172,7 @@ impl State {
 
     /// Forgets the project of a pool that was just removed, if nothing of it remains.
     pub(super) fn forget_unused_project(&mut self, pool: &Pool) {
-        if let Some(ContainerSpec { project, .. }) = colocated(pool)
+        if let Some(ContainerSpec { project, .. }) = self.colocated(pool)
             && self.project_home(pool).is_some_and(|home| !home.has_volumes)
             && self.project_pools(project).next().is_none()
         {
@@ -144,9 +185,8 @@ impl State {
         if is_new && engine.is_some() {
             self.room_for_project().map_err(Rejection::Quota)?;
         }
-        let pools: Vec<_> = self.project_pools(project).cloned().collect();
         let Some(name) = engine else {
-            if !pools.is_empty() {
+            if self.project_pools(project).next().is_some() {
                 return Err(Rejection::Busy(format!(
                     "project `{project}` is in use: remove its agents, and wait until `quorate pool ls` no longer shows its pools"
                 )));
@@ -166,6 +206,7 @@ impl State {
         };
         // An admin names the engine in advance because the data is already there.
         self.set_home(project, &engine, is_new);
+        let pools: Vec<_> = self.project_pools(project).cloned().collect();
         for mut pool in pools.into_iter().map(Arc::unwrap_or_clone) {
             let elsewhere = pool
                 .members

@@ -123,7 +123,7 @@ fn a_project_runs_as_with_docker_compose_and_keeps_its_data() {
     let expected = [shop.visit(), shop.visit()];
     assert_eq!(
         expected[1],
-        "first: hello from greeting as 4321:8765, PONG, .. visit 2"
+        "first: hello from greeting as 4321:8765, counted 2, .. visit 2"
     );
     shop.ok("docker-compose -f compose.yaml down --volumes --timeout 1");
 
@@ -159,7 +159,7 @@ fn a_project_runs_as_with_docker_compose_and_keeps_its_data() {
     shop.ok(apply);
     assert_eq!(
         shop.visit(),
-        "second: bonjour from greeting as 4321:8765, PONG, ..... visit 5"
+        "second: bonjour from greeting as 4321:8765, counted 5, ..... visit 5"
     );
 
     shop.ok("quorate agent rm $ID-web $ID-migrate $ID-db $ID-cache --yes");
@@ -172,5 +172,12 @@ fn a_project_runs_as_with_docker_compose_and_keeps_its_data() {
             .contains(volume.trim_end_matches(".data"))
     );
     shop.ok(apply);
-    assert!(shop.visit().ends_with("visit 6"));
+    // Redis has only the `VOLUME` of its image.
+    let page = shop.visit();
+    assert!(page.ends_with("counted 6, ...... visit 6"), "{page}");
+    let unknown = shop.run("quorate pool projects absent");
+    assert!(
+        String::from_utf8_lossy(&unknown.stderr).contains("`quorate pool projects`"),
+        "{unknown:?}"
+    );
 }

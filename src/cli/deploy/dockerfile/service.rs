@@ -12,7 +12,7 @@ use crate::{
     archive::SavedImage,
     cli::CliError,
     client::Client,
-    model::{AgentSpec, BundleId, UploadedImage, digest},
+    model::{AgentSpec, BundleId, Mount, UploadedImage, digest},
 };
 
 /// An image that `docker build` has produced on this machine.
@@ -53,8 +53,8 @@ impl BuiltImage {
                 let is_needed = self
                     .config
                     .volumes()
-                    .any(|path| path != "/tmp" && !is_mounted(path));
-                container.keeps_image_volumes |= is_needed;
+                    .any(|path| !Mount::is_disposable(path) && !is_mounted(path));
+                container.keeps_image_volumes &= is_needed;
             }
             _ => self.config.mention_volumes(),
         }

@@ -355,7 +355,7 @@ mod tests {
             dir: PathBuf::new(),
             in_memory: true,
             owner: None,
-            is_shared: false,
+            is_world_readable: false,
         };
         proxy
             .endpoints()

@@ -22,7 +22,7 @@ begin() {
 }
 
 finish() {
-    tar -C "$root" -c . | docker import -c "LABEL $label" -c 'ENV PATH=/bin' -c "CMD $2" - "$id-$1"
+    tar -C "$root" -c . | docker import -c "LABEL $label" -c 'ENV PATH=/bin' -c "CMD $2" "${@:3}" - "$id-$1"
 }
 
 begin "$postgres"/bin/{postgres,initdb,psql,pg_isready}
@@ -41,7 +41,7 @@ END
 finish postgres '["sh", "/start"]'
 
 begin /usr/bin/redis-server
-finish redis '["redis-server", "--protected-mode", "no", "--save", ""]'
+finish redis '["redis-server", "--protected-mode", "no", "--dir", "/data", "--appendonly", "yes"]' -c 'VOLUME /data'
 
 begin "$postgres/bin/psql" /usr/bin/redis-cli
 finish clients '["sh"]'
