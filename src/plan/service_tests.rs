@@ -406,3 +406,24 @@ fn the_volumes_of_an_image_tie_a_project_only_once_they_are_found() {
     retire(&mut bench, 2);
     grow(&mut bench, 2, 1).unwrap_err();
 }
+
+#[test]
+fn a_generation_whose_tag_was_resolved_late_keeps_its_image_for_a_rollback() {
+    let (mut bench, digest) = (with_two_engines(), format!("sha256:{}", "a".repeat(64)));
+    bench.deploy(1, |spec| spec.image = Some("app".into())).unwrap();
+    create_pool(&mut bench, 1);
+    let pin = PoolStep::Pin {
+        image: "app".into(),
+        digest: format!("app@{digest}"),
+    };
+    step(&mut bench, 1, pin).unwrap();
+    update(&mut bench, 1, |spec| spec.image = Some("app:2".into()));
+    bench
+        .apply(Command::Pool(PoolCommand::DeleteUnused(pool_id(1))))
+        .unwrap();
+    let agent = bench.state.agent(AgentId(1)).unwrap();
+    assert_eq!(
+        (&agent.history[0].spec.image_digest, &agent.spec.image_digest),
+        (&Some(digest), &None)
+    );
+}

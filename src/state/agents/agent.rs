@@ -197,7 +197,7 @@ impl State {
     }
 
     /// Changes an agent, and gives it a new version.
-    pub(super) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
+    pub(in crate::state) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
         if let Some(known) = self.agents.get(&id) {
             let mut agent = (**known).clone();
             self.index.forget_agent(&agent);

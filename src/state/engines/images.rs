@@ -10,7 +10,8 @@ use crate::{
     command::{Outcome, Precondition, Rejection},
     model::{
         Agent, AgentSpec, ContainerSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES, Pool,
-        PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key, split_image_key,
+        PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key, sha256_of,
+        split_image_key,
     },
     state::{Decision, Index, State, cluster::quota::MAX_POOLS},
 };
@@ -65,8 +66,40 @@ impl State {
         let Some(pool) = self.unused_image_pools().find(|pool| pool.id == id).cloned() else {
             return Err(Rejection::Busy(format!("pool {id} is not an unused image pool")));
         };
+        self.record_pinned_digest(&pool);
         self.delete_pool((*pool).clone(), "no agent uses its image");
         Ok(Outcome::Done)
+    }
+
+    /// Copies the digest that a pool resolved into the past generations that relied on it, so that a rollback gets the same image.
+    fn record_pinned_digest(&mut self, pool: &Pool) {
+        let key = pool.spec.image_key();
+        let is_tag = matches!(split_image_key(&key), (image, None) if !image.contains('@'));
+        let digest = pool
+            .digest
+            .as_deref()
+            .and_then(|pinned| pinned.rsplit('@').next());
+        let Some(digest) = digest.filter(|digest| self.is_v3() && is_tag && sha256_of(digest).is_some())
+        else {
+            return;
+        };
+        let relied = |spec: &AgentSpec| spec.image_key().as_ref() == Some(&key);
+        let agents = self
+            .agents
+            .values()
+            .filter(|agent| agent.history.iter().any(|past| relied(&past.spec)));
+        for id in agents.map(|agent| agent.id).collect::<Vec<_>>() {
+            self.change_agent(id, |agent| {
+                for past in agent.history.iter_mut().filter(|past| relied(&past.spec)) {
+                    let spec = Arc::make_mut(&mut past.spec);
+                    spec.image_digest = Some(digest.to_owned());
+                    // With a digest, the runner would start the image's command in its `WORKDIR` and no longer in the bundle.
+                    if spec.bundles.is_some() && spec.command.is_empty() {
+                        spec.working_dir.get_or_insert_with(|| ".".into());
+                    }
+                }
+            });
+        }
     }
 
     /// Checks the image of a new agent, or a changed image.
