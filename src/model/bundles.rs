@@ -102,6 +102,7 @@ impl crate::model::AgentSpec {
 
     pub(crate) fn is_released(&self) -> bool {
         self.bundles.as_ref().is_some_and(|bundles| bundles.released)
+            || self.image_upload.as_ref().is_some_and(|upload| upload.released)
     }
 }
 

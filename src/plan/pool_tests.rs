@@ -350,7 +350,11 @@ fn an_uploaded_image_needs_the_policy_and_pins_its_bundles() {
             let (config, layers) = (id, vec![id]);
             spec.image = Some("upload.invalid/a1".into());
             spec.image_digest = Some(format!("sha256:{id}"));
-            spec.image_upload = Some(Box::new(UploadedImage { config, layers }));
+            spec.image_upload = Some(Box::new(UploadedImage {
+                config,
+                layers,
+                released: false,
+            }));
         })
     };
     let allow = json!({"engines": ["e1"], "max": 1, "allow": [], "uploads": "allow"});

@@ -150,20 +150,26 @@ impl Deployment<'_> {
             listing: &listing,
         };
         notices::about_files(&sources);
-        let (plan, code) = self.prepare(&project, &sources, &source).await?;
+        let (mut plan, code) = self.prepare(&project, &sources, &source).await?;
         if self.args.dry_run {
             return plan
                 .agents
                 .iter()
                 .try_for_each(|(draft, _)| self.describe(draft, &code));
         }
-        let mut uploaded_bytes = 0;
+        let (client, mut uploaded_bytes) = (&self.context.client, 0);
+        if let Some((release, _)) = &plan.release {
+            release
+                .recall(client, plan.agents.iter_mut().map(|(draft, _)| draft).collect())
+                .await?;
+        }
         let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
         if self.review(&drafts, plan.defined).await?
-            && let Some((job, dependencies)) = &plan.release
+            && let Some((release, dependencies)) = &plan.release
         {
             uploaded_bytes = self.upload(&code.archive, dependencies.as_ref()).await?;
-            release::run(&self.context.client, job, self.args.wait).await?;
+            let drafts = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
+            release.run(client, drafts, self.args.wait).await?;
         }
         for (draft, dependencies) in &plan.agents {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;

@@ -112,24 +112,6 @@ pub(super) fn missing_settings(sources: &Sources<'_>, draft: &Draft) -> Vec<Stri
             "render.yaml sets variables that the agent lacks: {names}; pass them with --env or --secret"
         ));
     }
-    let release = draft
-        .commands
-        .as_ref()
-        .and_then(|commands| commands.release.as_ref());
-    let migrates = release.is_some_and(|command| command.words.iter().any(|word| word.contains("migrate")));
-    if migrates
-        && spec
-            .env
-            .keys()
-            .all(|name| name == "PORT" || name.starts_with("PYTHON"))
-        && spec.secrets.is_empty()
-    {
-        found.push(
-            "the release command migrates, but no database is configured, and its changes to an SQLite file are lost; pass a \
-             variable such as DATABASE_URL"
-                .into(),
-        );
-    }
     found
 }
 

@@ -1,19 +1,19 @@
 //! The agents and the release command of a deployment, and their comparison with what the cluster runs.
 
 use super::{
-    Deployment, changes::Changes, commands::Command, pack::Archive, project::Settings, specs::Draft,
-    submit::successor,
+    Deployment, changes::Changes, commands::Command, pack::Archive, project::Settings, release::Release,
+    specs::Draft, submit::successor,
 };
 use crate::{
     cli::{CliError, agents::find},
-    model::{AgentKind, AgentSpec, DisconnectPolicy, RestartPolicy, text::escaped},
+    model::text::escaped,
 };
 
 /// Each entry has the archive of its dependencies.
 pub(super) struct Plan {
     /// In the order in which they are deployed.
     pub agents: Vec<(Draft, Option<Archive>)>,
-    pub release: Option<(AgentSpec, Option<Archive>)>,
+    pub release: Option<(Release, Option<Archive>)>,
     /// The number of agents that the project file defines. The others are further processes of the `Procfile`.
     pub defined: usize,
 }
@@ -39,16 +39,7 @@ impl Plan {
                 .as_deref()
                 .map(Command::of_line)
                 .or(commands.release);
-            // An empty setting turns the Procfile's command off.
-            if let Some(command) = command.filter(|command| !command.words.is_empty()) {
-                let job = AgentSpec {
-                    kind: AgentKind::Job,
-                    restart: RestartPolicy::Never,
-                    on_disconnect: DisconnectPolicy::Exclusive,
-                    ..first.companion("release", &command)?.spec
-                };
-                release = Some((job, dependencies.clone()));
-            }
+            release = Release::of(first, command)?.map(|release| (release, dependencies.clone()));
         }
         agents.extend(others);
         for bundles in agents

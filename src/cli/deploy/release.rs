@@ -1,25 +1,148 @@
 //! Runs a project's `release` command as a job, with the new code, before any of its agents is changed.
 //!
 //! A job that has succeeded is removed. One that has failed stays for its log, until the next deployment runs it again.
+//!
+//! The job has its own copy of the code. If the command migrates an SQLite file there, no agent would see the result, so each
+//! replica then runs the command again before it starts.
 
 use std::time::Duration;
 
-use super::{startup, submit::Submitted};
+use super::{commands::Command, specs::Draft, startup, submit::Submitted};
 use crate::{
     cli::{
         CliError,
         agents::{find, goal::Goal, job, wait},
     },
-    client::{AgentAction, Client, Condition, types::AgentView},
-    model::{AgentKind, AgentSpec},
+    client::{AgentAction, Client, Condition, LogFilter, types::AgentView},
+    model::{AgentKind, AgentSpec, DisconnectPolicy, OutputSource, RestartPolicy},
 };
 
 const POLL: Duration = Duration::from_millis(50);
 
-pub(super) async fn run(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<(), CliError> {
+/// Runs its arguments, and prints `$0` if they have changed a database in the working directory.
+const WATCH_DATABASES: &str = r#"sums() { find . -xdev -maxdepth 4 -type f -size +0 \( -name '*.db' -o -name '*.sqlite*' \) -exec cksum {} + 2>/dev/null; }; before=$(sums); "$@" || exit; [ "$before" = "$(sums)" ] || echo "$0""#;
+const DATABASE_CHANGED: &str = "quorate: the release command changed a database beside the code";
+
+/// How many of the job's last lines are searched for that message. Standard error may be logged after it.
+const LAST_LINES: u64 = 1_000;
+
+/// The `$0` of the shell that repeats the command before an agent's own.
+const REPEAT: &str = "quorate-release";
+
+/// A release command, and the job that runs it.
+#[derive(Debug)]
+pub(super) struct Release {
+    pub job: AgentSpec,
+    line: String,
+}
+
+/// An agent's program and arguments, without a repeated release command.
+pub(super) fn own_command(spec: &AgentSpec) -> (&String, &[String]) {
+    match &spec.args[..] {
+        [_, _, name, program, args @ ..] if name == REPEAT => (program, args),
+        args => (&spec.command, args),
+    }
+}
+
+fn is_repeated_by(spec: &AgentSpec) -> bool {
+    own_command(spec).1.len() < spec.args.len()
+}
+
+/// Makes a spec run a shell script, with `name` as `$0` and the spec's own command as the arguments.
+fn wrap(spec: &mut AgentSpec, script: &str, name: &str) {
+    let (program, args) = own_command(spec);
+    let front = ["-c", script, name, program.as_str()].map(str::to_owned);
+    spec.args = front.into_iter().chain(args.iter().cloned()).collect();
+    spec.command = "sh".into();
+}
+
+impl Release {
+    /// The job has the settings of `first`. An empty command gives none, which is how a setting turns off that of the `Procfile`.
+    pub fn of(first: &Draft, command: Option<Command>) -> Result<Option<Self>, CliError> {
+        let Some(command) = command.filter(|command| !command.words.is_empty()) else {
+            return Ok(None);
+        };
+        let mut job = AgentSpec {
+            kind: AgentKind::Job,
+            restart: RestartPolicy::Never,
+            on_disconnect: DisconnectPolicy::Exclusive,
+            ..first.companion("release", &command)?.spec
+        };
+        wrap(&mut job, WATCH_DATABASES, DATABASE_CHANGED);
+        let line = super::specs::command_line(&command.words);
+        Ok(Some(Self { job, line }))
+    }
+
+    fn set_repeated(&self, spec: &mut AgentSpec, is_repeated: bool) {
+        if is_repeated {
+            // An MCP server's standard input and output belong to its protocol.
+            wrap(
+                spec,
+                &format!(r#"{} </dev/null >&2 && exec "$@""#, self.line),
+                REPEAT,
+            );
+        } else {
+            let (program, args) = own_command(spec);
+            (spec.command, spec.args) = (program.clone(), args.to_vec());
+        }
+    }
+
+    /// Assumes the result of the last run, so that an unchanged project gives unchanged specs.
+    pub async fn recall(&self, client: &Client, drafts: Vec<&mut Draft>) -> Result<(), CliError> {
+        for Draft { spec, .. } in drafts {
+            let agent = find(client, &spec.name).await?;
+            self.set_repeated(spec, agent.is_some_and(|agent| is_repeated_by(&agent.spec)));
+        }
+        Ok(())
+    }
+
+    /// Runs the job, and makes the agents repeat the command if they need its files.
+    pub async fn run(&self, client: &Client, drafts: Vec<&mut Draft>, seconds: u64) -> Result<(), CliError> {
+        let is_local = run_job(client, &self.job, seconds).await?;
+        for Draft { spec, .. } in drafts {
+            if is_local && own_command(spec).0.is_empty() {
+                return Err(CliError::local(
+                    format!(
+                        "the release command changed a database file that agent {} would not see, so no agent was changed",
+                        spec.name
+                    ),
+                    "use a database server, or run the command from the image's entry point and remove `release`",
+                ));
+            }
+            self.set_repeated(spec, is_local);
+        }
+        if is_local {
+            eprintln!(
+                "warning: each replica has its own copy of that database, so it repeats the release command when it starts, and \
+                 loses the data when it is updated or moved; to keep the data, configure a database server"
+            );
+        }
+        Ok(())
+    }
+}
+
+async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<bool, CliError> {
+    let filter = LogFilter {
+        replica: Some(1),
+        tail: Some(LAST_LINES),
+        ..LogFilter::default()
+    };
+    let mut log = client.agent_logs(&job.name, filter).await?;
+    while let Some(line) = log.next().await? {
+        if line.source != OutputSource::Note && line.text.ends_with(DATABASE_CHANGED) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether the job changed a database in its working directory.
+async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<bool, CliError> {
     let name = &spec.name;
     let earlier = find(client, name).await?;
-    let is_ours = |job: &AgentView| job.spec.kind == AgentKind::Job && job.spec.bundles.is_some();
+    let is_ours = |job: &AgentView| {
+        job.spec.kind == AgentKind::Job && (job.spec.bundles.is_some() || job.spec.image_upload.is_some())
+    };
     let has_ended = |job: &AgentView| job.replicas.iter().all(|replica| replica.state.is_terminal());
     if let Some(job) = earlier.as_ref().filter(|job| !is_ours(job) || !has_ended(job)) {
         return Err(CliError::local(
@@ -43,9 +166,10 @@ pub(super) async fn run(client: &Client, spec: &AgentSpec, seconds: u64) -> Resu
             "the release command did not succeed, so no agent was changed; see `quorate agent logs {name}`, then deploy again"
         )))
     })?;
+    let is_local = has_changed_database(client, spec).await?;
     let removed = client.delete_agent(name, Condition::Any).await?;
     let goal = Goal::of(AgentAction::Delete, removed.revision);
     wait::observing(client, name, goal, seconds, POLL, |_| ())
         .await
-        .map(drop)
+        .map(|_| is_local)
 }

@@ -10,6 +10,7 @@ use super::{
     infer::{Program, Sources, no_program},
     project::Project,
     python::{Dependencies, PythonProject},
+    release::own_command,
 };
 use crate::{
     cli::{
@@ -332,14 +333,14 @@ impl Assembly<'_> {
     }
 }
 
-fn command_line(words: &[String]) -> String {
+pub(super) fn command_line(words: &[String]) -> String {
     shlex::try_join(words.iter().map(String::as_str)).unwrap_or_default()
 }
 
 impl Draft {
     /// Whether `spec` has the same command line.
     pub fn runs(&self, spec: &AgentSpec) -> bool {
-        (&self.spec.command, &self.spec.args) == (&spec.command, &spec.args)
+        own_command(&self.spec) == own_command(spec)
     }
 
     /// An agent `NAME-KIND` that runs another command with the same code and settings. It serves nothing and has no state.

@@ -160,7 +160,7 @@ fn bundled_files_that_docker_ignores_are_named() {
 #[test]
 fn settings_that_a_platform_would_provide_are_named() {
     let files = [
-        ("Procfile", "web: ./serve\nrelease: python manage.py migrate"),
+        ("Procfile", "web: ./serve"),
         (
             "render.yaml",
             "services: [{envVars: [{key: DATABASE_URL}, {key: PYTHON_VERSION}]}]",
@@ -176,10 +176,7 @@ fn settings_that_a_platform_would_provide_are_named() {
     let warnings =
         |line| notices::missing_settings(&sources, &plan_of(&files, line).unwrap().agents[0].0).join("\n");
     let bare = warnings("shop");
-    assert!(
-        bare.contains("lacks: DATABASE_URL;") && bare.contains("SQLite"),
-        "{bare}"
-    );
+    assert!(bare.contains("lacks: DATABASE_URL;"), "{bare}");
     assert_eq!(warnings("shop --env DATABASE_URL=postgres://db"), "");
 }
 

@@ -32,9 +32,12 @@ pub struct UploadedImage {
     /// The image's layers, the lowest first. Each is a tar archive, plain or compressed with gzip.
     #[schema(max_items = 128)]
     pub layers: Vec<BundleId>,
+    /// Whether a release command has run for this image. A failure during the rollout's probation is then reported and not reverted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub released: bool,
 }
 
-named!(UploadedImage, omit & []);
+named!(UploadedImage, omit & ["released"]);
 
 impl UploadedImage {
     /// The value of `image` for an agent that runs an uploaded image.

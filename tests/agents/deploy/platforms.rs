@@ -104,3 +104,22 @@ async fn an_agent_keeps_the_command_that_the_last_release_inferred() {
         assert_eq!(command().await, "sleep");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_the_release_command_creates_beside_the_code_reaches_the_agent() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let project = Project::new(&stage, "shop");
+    project.write(
+        "Procfile",
+        "worker: sh run.sh\nrelease: echo migrated > ${DB:-db.sqlite3}\n",
+    );
+    project.write("run.sh", "cat db.sqlite3 || echo no file; exec sleep 1000");
+    let (_, said) = deploy(&stage, "shop --env MODE=fast").await;
+    assert!(said.contains("loses the data"), "{said}");
+    prints(&stage, "shop", "migrated").await;
+    assert_eq!(deploy(&stage, "shop --env MODE=fast").await.0["changed"], false);
+
+    let (_, said) = deploy(&stage, "shop --env DB=/dev/null").await;
+    assert!(!said.contains("loses the data"), "{said}");
+    assert_eq!(stage.running("shop").await.spec.args, ["run.sh"]);
+}

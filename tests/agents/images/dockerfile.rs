@@ -52,6 +52,7 @@ async fn a_dockerfile_is_deployed_without_a_registry() {
         r#"FROM scratch
 LABEL {label}
 COPY busybox /bin/
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
 WORKDIR /app
 EXPOSE {}
 CMD ["busybox", "sh", "-c", "busybox cp page index.html && exec busybox httpd -f -p $PORT"]
@@ -91,6 +92,16 @@ COPY page .
     write("page", "second");
     assert!(deploy().await.unwrap()["uploaded_bytes"].as_u64() < Some(10_000));
     fixture.serves(&token, "second").await;
+
+    write("page", "third");
+    write("quorate.toml", "release = 'cp page site.db'");
+    let said = deploy().await.unwrap_err();
+    assert!(said.contains("would not see"), "{said}");
+    fixture.serves(&token, "second").await;
+    write("quorate.toml", "release = 'grep third page'");
+    deploy().await.unwrap();
+    fixture.serves(&token, "third").await;
+    assert_eq!(deploy().await.unwrap()["changed"], false);
 
     write("Dockerfile", &format!("{dockerfile}COPY absent /\n"));
     let said = deploy().await.unwrap_err();

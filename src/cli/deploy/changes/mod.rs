@@ -32,7 +32,8 @@ pub(super) struct Changes {
 /// A spec without what every deployment changes, and with its command line as one field.
 fn comparable(spec: &AgentSpec) -> Value {
     let mut whole = json!(spec);
-    let words = [&spec.command].into_iter().chain(&spec.args).map(String::as_str);
+    let (program, args) = super::release::own_command(spec);
+    let words = [program].into_iter().chain(args).map(String::as_str);
     whole["command"] = json!(shlex::try_join(words).unwrap_or_default());
     (whole["args"], whole["bundles"]) = (Value::Null, Value::Null);
     (whole["image_digest"], whole["image_upload"]) = (Value::Null, Value::Null);

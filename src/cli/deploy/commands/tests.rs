@@ -185,7 +185,7 @@ fn a_procfile_gives_agents_and_a_release_job() {
     let served = r#"sh -c cd site && exec python3 "$QUORATE_CODE_DIR/.quorate/serve.py" gunicorn site.wsgi"#;
     assert_eq!(line(&web.spec), served);
     assert_eq!(web.commands.as_ref().unwrap().skipped, ["reset"]);
-    let (worker, job) = (&worker.spec, plan.release.unwrap().0);
+    let (worker, job) = (&worker.spec, plan.release.unwrap().0.job);
     assert_eq!(
         (worker.name.as_str(), line(worker).as_str()),
         ("shop-worker", "python3 work.py")

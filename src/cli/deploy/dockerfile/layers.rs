@@ -54,7 +54,14 @@ pub(super) async fn upload(
     let blob = written.map_err(|error| scratch.unwritable(&error))?;
     sent += submit::upload(client, "image configuration", &Archive { path, blob }).await?;
     let config = BundleId(blob.id);
-    Ok((UploadedImage { config, layers }, sent))
+    Ok((
+        UploadedImage {
+            config,
+            layers,
+            released: false,
+        },
+        sent,
+    ))
 }
 
 fn compress(

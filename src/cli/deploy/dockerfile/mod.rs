@@ -27,15 +27,17 @@ use self::config::ImageConfig;
 pub(in crate::cli) use self::{build::Scratch, service::BuiltImage};
 use super::{
     DeployArgs, Deployment,
+    commands::Command,
     files::Listing,
     infer::Sources,
     project::Project,
+    release::Release,
     specs::{self, Draft, Overrides},
 };
 use crate::{
     cli::{CliError, output::bytes},
     client::Client,
-    model::{UPLOAD_REGISTRY, text::escaped},
+    model::{AgentSpec, UPLOAD_REGISTRY, text::escaped},
 };
 
 const DOCKERFILE: &str = "Dockerfile";
@@ -88,6 +90,7 @@ pub(super) struct Plan {
     recipe: Recipe,
     root: PathBuf,
     drafts: Vec<Draft>,
+    release: Option<Command>,
     /// Whether the user has not asked for it, and the project could also run from a code bundle.
     is_optional: bool,
 }
@@ -175,6 +178,7 @@ impl Plan {
                 recipe,
                 root,
                 drafts,
+                release: project.settings.release.as_deref().map(Command::of_line),
             })),
         }
     }
@@ -188,11 +192,11 @@ impl Plan {
             return Ok(None);
         };
         if !plan.is_optional {
-            return plan.checked(project);
+            return Ok(Some(plan));
         }
         for draft in &plan.drafts {
             match deployment.context.client.agent(&draft.spec.name).await {
-                Ok(agent) if agent.spec.image_upload.is_some() => return plan.checked(project),
+                Ok(agent) if agent.spec.image_upload.is_some() => return Ok(Some(plan)),
                 // A dry run of a code bundle needs no cluster.
                 Err(error) if error.code() != Some("not_found") && !deployment.args.dry_run => {
                     return Err(error.into());
@@ -204,31 +208,15 @@ impl Plan {
         Ok(None)
     }
 
-    /// Refuses or names what only a deployment of files would run.
-    fn checked(self, project: &Project) -> Result<Option<Self>, CliError> {
-        if project
-            .settings
-            .release
-            .as_ref()
-            .is_some_and(|line| !line.is_empty())
-        {
-            return Err(CliError::usage(
-                "a `release` command cannot run with a Dockerfile",
-                "run it from the image's entry point and remove `release`, or pass --no-dockerfile",
-            ));
-        }
-        if self.root.join("Procfile").is_file() {
-            eprintln!("the Dockerfile is built, so the Procfile is not read; pass --no-dockerfile to use it");
-        }
-        Ok(Some(self))
-    }
-
     pub(super) async fn deploy(
         mut self,
         deployment: &Deployment<'_>,
         began: Instant,
     ) -> Result<(), CliError> {
         let (client, is_dry_run) = (&deployment.context.client, deployment.args.dry_run);
+        if self.root.join("Procfile").is_file() {
+            eprintln!("the Dockerfile is built, so the Procfile is not read; pass --no-dockerfile to use it");
+        }
         if !is_dry_run {
             check_policy(client).await?;
         }
@@ -252,13 +240,29 @@ impl Plan {
                 deployment.context.output.print_result(&text, &data)
             });
         }
-        deployment
+        // An unused upload expires, so it can precede the question. The comparison needs its digest.
+        let (mut upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
+        let mut release = Release::of(&self.drafts[0], self.release)?;
+        upload.released = release.is_some();
+        let assign = |spec: &mut AgentSpec| {
+            (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(Box::new(upload.clone())));
+        };
+        self.drafts.iter_mut().for_each(|draft| assign(&mut draft.spec));
+        if let Some(release) = &mut release {
+            config.assign(&mut release.job)?;
+            assign(&mut release.job);
+            release.recall(client, Vec::from_iter(&mut self.drafts)).await?;
+        }
+        if deployment
             .review(&Vec::from_iter(&self.drafts), self.drafts.len())
-            .await?;
-        let (upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
-        for mut draft in self.drafts {
-            draft.spec.image_digest = Some(upload.digest());
-            draft.spec.image_upload = Some(Box::new(upload.clone()));
+            .await?
+            && let Some(release) = release
+        {
+            release
+                .run(client, Vec::from_iter(&mut self.drafts), deployment.args.wait)
+                .await?;
+        }
+        for draft in self.drafts {
             deployment
                 .roll_out(&draft, None, std::mem::take(&mut sent), began)
                 .await?;

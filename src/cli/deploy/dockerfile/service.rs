@@ -74,6 +74,7 @@ impl BuiltImage {
         Ok(UploadedImage {
             config: BundleId(config.id),
             layers: current.map(|upload| upload.layers.clone()).unwrap_or_default(),
+            released: false,
         })
     }
 }
