@@ -12,6 +12,7 @@ mod files;
 mod git;
 mod infer;
 pub(super) mod init;
+mod node_packages;
 mod notices;
 mod pack;
 mod plan;
@@ -137,12 +138,13 @@ impl Deployment<'_> {
         Ok(Built { project, began })
     }
 
-    async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
+    async fn deploy(&self, Built { mut project, began }: Built) -> Result<(), CliError> {
         changes::save::check(self.args, &project)?;
         if let Some(plan) = dockerfile::Plan::choose(self, &project).await? {
             Box::pin(plan.deploy(self, began)).await?;
             return changes::save::offer(self.args, &project);
         }
+        node_packages::provide(self.args, &mut project).await?;
         let (dir, listing, source) = list_project(project.clone()).await?;
         let sources = Sources {
             location: &project.location,

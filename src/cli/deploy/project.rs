@@ -207,9 +207,14 @@ impl Project {
 
     /// Runs the build command, if there is one. Its output goes to standard error.
     pub async fn build(&self) -> Result<(), CliError> {
-        let Some(Build { command, .. }) = &self.settings.build else {
-            return Ok(());
-        };
+        match &self.settings.build {
+            Some(Build { command, .. }) => self.run_build(command).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Runs a shell command in the project's directory.
+    pub async fn run_build(&self, command: &str) -> Result<(), CliError> {
         eprintln!("building: {}", escaped(command));
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).current_dir(&self.location.root);

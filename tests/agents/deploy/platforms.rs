@@ -123,3 +123,44 @@ async fn a_database_that_the_release_command_creates_beside_the_code_reaches_the
     assert!(!said.contains("loses the data"), "{said}");
     assert_eq!(stage.running("shop").await.spec.args, ["run.sh"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs npm"]
+async fn a_fresh_clone_of_a_node_project_is_installed_and_built() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let (project, package) = (Project::new(&stage, "site"), Project::new(&stage, "package"));
+    project.write(".gitignore", "node_modules\ndist\n");
+    project.write(".npmrc", "offline=true\nupdate-notifier=false\n");
+    project.write(
+        "source.js",
+        "console.log(require('word')); setInterval(() => {}, 1000);",
+    );
+    let scripts =
+        json!({"build": "mkdir -p dist && cp source.js dist/main.js", "start": "node dist/main.js"});
+    for version in ["1.0.0", "2.0.0"] {
+        let dependencies = json!({"word": format!("file:../package/word-{version}.tgz")});
+        project.write(
+            "package.json",
+            &json!({"scripts": scripts, "dependencies": dependencies}).to_string(),
+        );
+        stage.fails("deploy site", 1, "the build has failed").await;
+
+        package.write(
+            "package.json",
+            &json!({"name": "word", "version": version}).to_string(),
+        );
+        package.write("index.js", &format!("module.exports = '{version}';"));
+        let packed = std::process::Command::new("npm")
+            .args(["pack", "--offline", "--no-update-notifier"])
+            .current_dir(&package.0)
+            .output();
+        assert!(packed.expect("npm is missing: run `make tools`").status.success());
+        deploy(&stage, "site").await;
+        prints(&stage, "site", version).await;
+    }
+    let (again, said) = deploy(&stage, "site").await;
+    assert!(
+        again["changed"] == false && !said.contains("npm install"),
+        "{said}"
+    );
+}
