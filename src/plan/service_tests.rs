@@ -427,3 +427,21 @@ fn a_generation_whose_tag_was_resolved_late_keeps_its_image_for_a_rollback() {
         (&Some(digest), &None)
     );
 }
+
+#[test]
+fn the_volumes_of_an_image_do_not_tie_a_project_to_a_failed_engine() {
+    let mut bench = with_two_engines();
+    for (id, container) in [
+        (1, json!({"aliases": ["web"]})),
+        (2, json!({"keeps_image_volumes": true})),
+    ] {
+        deploy(&mut bench, id, container).unwrap();
+        create_pool(&mut bench, id);
+        grow(&mut bench, id, id).unwrap();
+    }
+    set_engine(&mut bench, 1, EngineState::Unreachable);
+    step(&mut bench, 2, PoolStep::ClaimVolumes(1)).unwrap();
+    retire(&mut bench, 1);
+    step(&mut bench, 2, PoolStep::ClaimVolumes(1)).unwrap();
+    grow(&mut bench, 1, 2).unwrap();
+}

@@ -146,7 +146,7 @@ impl ComposeArgs {
             eprintln!(
                 "note: the project has volumes, so it stays on one engine even if that fails; `quorate pool projects` shows which"
             );
-        } else if cluster.agents.is_empty()
+        } else if !cluster.agents.values().any(|spec| keeps_image_volumes(spec))
             && prepared.agents.iter().any(|(spec, _)| keeps_image_volumes(spec))
         {
             eprintln!(

@@ -1,7 +1,7 @@
 //! `quorate deploy` and `quorate init`: from a project's directory to a running agent.
 //!
 //! A deployment runs the project's build, packs its code, assembles and checks the specs, and builds the dependencies. It
-//! then shows what would change, and may ask. Only then does it change the cluster: it uploads the bundles, runs the release
+//! then shows what would change, and may ask. Only then does it change an agent: it uploads what is missing, runs the release
 //! command, and updates one agent after the other. Every step can be repeated, so the same command completes an interrupted
 //! deployment. Progress goes to standard error, and results to standard output.
 
@@ -12,7 +12,6 @@ mod files;
 mod git;
 mod infer;
 pub(super) mod init;
-mod node_packages;
 mod notices;
 mod pack;
 mod plan;
@@ -133,18 +132,18 @@ async fn blocking<T: Send + 'static>(
 
 impl Deployment<'_> {
     async fn build(&self, location: &Location) -> Result<Built, CliError> {
-        let (began, project) = (Instant::now(), Project::read(location.clone())?);
+        let (began, mut project) = (Instant::now(), Project::read(location.clone())?);
         project.build().await?;
+        commands::node_packages::provide(self.args, &mut project).await?;
         Ok(Built { project, began })
     }
 
-    async fn deploy(&self, Built { mut project, began }: Built) -> Result<(), CliError> {
+    async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
         changes::save::check(self.args, &project)?;
         if let Some(plan) = dockerfile::Plan::choose(self, &project).await? {
             Box::pin(plan.deploy(self, began)).await?;
             return changes::save::offer(self.args, &project);
         }
-        node_packages::provide(self.args, &mut project).await?;
         let (dir, listing, source) = list_project(project.clone()).await?;
         let sources = Sources {
             location: &project.location,

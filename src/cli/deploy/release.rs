@@ -19,11 +19,16 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// Runs its arguments, and prints `$0` if they have changed a database in the working directory.
-const WATCH_DATABASES: &str = r#"sums() { find . -xdev -maxdepth 4 -type f -size +0 \( -name '*.db' -o -name '*.sqlite*' \) -exec cksum {} + 2>/dev/null; }; before=$(sums); "$@" || exit; [ "$before" = "$(sums)" ] || echo "$0""#;
-const DATABASE_CHANGED: &str = "quorate: the release command changed a database beside the code";
+/// Runs its arguments, and then prints whether they have changed a database in the working directory, if it can tell.
+const WATCH_DATABASES: &str = r#"sums() { find . -maxdepth 4 \( -path ./proc -o -path ./sys \) -prune -o -type f -size +0 \( -name '*.db' -o -name '*.sqlite*' \) -exec md5sum {} + 2>/dev/null; }
+before=$(sums)
+"$@" || exit
+command -v find >/dev/null && command -v md5sum >/dev/null || exit 0
+[ "$before" = "$(sums)" ] && changed=no || changed=a
+echo "quorate: the release command changed $changed database file""#;
+const REPORT: &str = "quorate: the release command changed ";
 
-/// How many of the job's last lines are searched for that message. Standard error may be logged after it.
+/// How many of the job's last lines are searched for the report. Standard error may be logged after it.
 const LAST_LINES: u64 = 1_000;
 
 /// The `$0` of the shell that repeats the command before an agent's own.
@@ -68,7 +73,7 @@ impl Release {
             on_disconnect: DisconnectPolicy::Exclusive,
             ..first.companion("release", &command)?.spec
         };
-        wrap(&mut job, WATCH_DATABASES, DATABASE_CHANGED);
+        wrap(&mut job, WATCH_DATABASES, "sh");
         let line = super::specs::command_line(&command.words);
         Ok(Some(Self { job, line }))
     }
@@ -98,7 +103,13 @@ impl Release {
 
     /// Runs the job, and makes the agents repeat the command if they need its files.
     pub async fn run(&self, client: &Client, drafts: Vec<&mut Draft>, seconds: u64) -> Result<(), CliError> {
-        let is_local = run_job(client, &self.job, seconds).await?;
+        let Some(is_local) = run_job(client, &self.job, seconds).await? else {
+            eprintln!(
+                "warning: cannot tell whether the release command changed an SQLite file, which the agents would not see; the \
+                 check needs `find`, `md5sum` and the job's log"
+            );
+            return Ok(());
+        };
         for Draft { spec, .. } in drafts {
             if is_local && own_command(spec).0.is_empty() {
                 return Err(CliError::local(
@@ -121,7 +132,7 @@ impl Release {
     }
 }
 
-async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<bool, CliError> {
+async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<Option<bool>, CliError> {
     let filter = LogFilter {
         replica: Some(1),
         tail: Some(LAST_LINES),
@@ -129,15 +140,17 @@ async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<bool, 
     };
     let mut log = client.agent_logs(&job.name, filter).await?;
     while let Some(line) = log.next().await? {
-        if line.source != OutputSource::Note && line.text.ends_with(DATABASE_CHANGED) {
-            return Ok(true);
+        if line.source != OutputSource::Note
+            && let Some((_, what)) = line.text.split_once(REPORT)
+        {
+            return Ok(Some(what.starts_with("a ")));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
-/// Returns whether the job changed a database in its working directory.
-async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<bool, CliError> {
+/// Returns whether the job changed a database in its working directory, if that is known.
+async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<Option<bool>, CliError> {
     let name = &spec.name;
     let earlier = find(client, name).await?;
     let is_ours = |job: &AgentView| {

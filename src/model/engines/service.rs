@@ -59,7 +59,7 @@ pub struct ContainerSpec {
     #[schema(max_items = 64)]
     pub mounts: Vec<Mount>,
     /// Give each `VOLUME` of the image that `mounts` does not cover a volume of the project, so that its data outlives the container.
-    /// The first such volume ties the project to its engine.
+    /// The first such volume ties the project to its engine. Paths such as `/tmp` and `node_modules` are left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_image_volumes: bool,
     /// A tar archive, plain or compressed with gzip, that is unpacked at `/` before the container starts. Needs the grant

@@ -52,10 +52,8 @@ impl State {
         (home.engine_id.is_none() || home.engine_id == engine.own_id).then_some(engine)
     }
 
-    /// The engine for a new container of a project's pool, or why it must wait. It is `None` if any engine will do.
-    pub(crate) fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
-        let (container, project) = self.colocated(pool).map(|one| (one, &one.project))?;
-        let is_shared = |one: &Mount| matches!(one.kind, MountKind::Named | MountKind::External);
+    /// The engine that a project must use, or why it must wait. It is `None` if the project is free to choose one.
+    fn required_engine(&self, pool: &Pool, project: &Name) -> Option<Result<EngineId, String>> {
         if let Some(home) = self.images.projects.get(project) {
             let name = &home.engine;
             let (problem, is_left_there) = match self.home_engine(home) {
@@ -77,7 +75,21 @@ impl State {
             }
         } else if let Err(why) = self.room_for_project() {
             return Some(Err(why));
-        } else if pool.spec.engines.len() > 1 && container.mounts.iter().any(is_shared) {
+        }
+        None
+    }
+
+    /// The engine for a new container of a project's pool, or why it must wait. It is `None` if any engine will do.
+    pub(crate) fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
+        let (container, project) = self.colocated(pool).map(|one| (one, &one.project))?;
+        if let Some(required) = self.required_engine(pool, project) {
+            return Some(required);
+        }
+        let is_shared = |one: &Mount| matches!(one.kind, MountKind::Named | MountKind::External);
+        if !self.images.projects.contains_key(project)
+            && pool.spec.engines.len() > 1
+            && container.mounts.iter().any(is_shared)
+        {
             return Some(Err(format!(
                 "project `{project}` names a volume that may exist on one of several engines: choose the engine with \
                  `quorate pool projects {project} --move-to ENGINE`"
@@ -132,16 +144,13 @@ impl State {
         let member = pool.members.get(&number).filter(|member| !member.leaving)?;
         let own = self.engine(member.engine)?.clone();
         let project = pool.container.as_ref()?.project.clone();
-        if let Some(home) = Arc::make_mut(&mut self.images.projects).get_mut(&project) {
-            home.has_volumes = true;
-        } else if let Err(why) = self.room_for_project() {
-            pool.trouble = Some(why);
-            return Some(());
-        } else {
-            self.set_home(&project, &own, true);
+        // A project that has no data yet must not be tied to an engine that has failed.
+        let chosen = self.required_engine(pool, &project).unwrap_or(Ok(own.id));
+        match &chosen {
+            Ok(id) => self.set_home(&project, &self.engine(*id)?.clone(), true),
+            Err(why) => pool.trouble = Some(why.clone()),
         }
-        let home = self.project_home(pool).and_then(|home| self.home_engine(home));
-        if home.is_none_or(|engine| engine.id != own.id) {
+        if chosen.is_ok_and(|id| id != own.id) {
             self.retire(
                 pool,
                 number,

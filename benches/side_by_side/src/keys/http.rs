@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use http_body_util::BodyExt;
 use hyper::{Request, body::Incoming, header::ACCEPT};
 use serde::{Deserialize, de::IgnoredAny};
@@ -177,7 +177,11 @@ pub async fn first_output(containers: &Containers, options: &Options, report: &m
 /// Opens all streams, and passes chunks through each in turn. Reports the largest growth of each manager's resident memory.
 pub async fn streams(containers: &Containers, options: &Options, report: &mut Report) -> Result<()> {
     // A manager keeps up to 2,048 files for itself, and allows its gateway a connection for every six of the others.
-    make_room(6 * options.requests + 2048).context("the gateway would reject some of the streams")?;
+    let files = 6 * options.requests + 2048;
+    ensure!(
+        make_room(files).is_ok(),
+        "the gateway needs over {files} open files and ports: raise `ulimit -Hn`, or lower --requests"
+    );
     let (mut chat, count) = (Chat::start(containers, options).await?, options.requests);
     let resident = |offset: usize| {
         containers

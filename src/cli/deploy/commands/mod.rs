@@ -5,6 +5,7 @@
 
 mod frameworks;
 mod node;
+pub(super) mod node_packages;
 pub(super) mod platforms;
 mod procfile;
 mod shell;

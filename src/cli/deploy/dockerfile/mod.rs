@@ -90,7 +90,7 @@ pub(super) struct Plan {
     recipe: Recipe,
     root: PathBuf,
     drafts: Vec<Draft>,
-    release: Option<Command>,
+    release: Option<String>,
     /// Whether the user has not asked for it, and the project could also run from a code bundle.
     is_optional: bool,
 }
@@ -178,9 +178,18 @@ impl Plan {
                 recipe,
                 root,
                 drafts,
-                release: project.settings.release.as_deref().map(Command::of_line),
+                release: project
+                    .settings
+                    .release
+                    .clone()
+                    .filter(|line| !line.trim().is_empty()),
             })),
         }
+    }
+
+    /// Whether the Dockerfile is used, whatever the cluster runs.
+    pub(super) fn is_certain(args: &DeployArgs, project: &Project) -> Result<bool, CliError> {
+        Ok(Self::of(args, project)?.is_some_and(|plan| !plan.is_optional))
     }
 
     /// The plan for a project that is to be deployed from its Dockerfile.
@@ -242,7 +251,11 @@ impl Plan {
         }
         // An unused upload expires, so it can precede the question. The comparison needs its digest.
         let (mut upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
-        let mut release = Release::of(&self.drafts[0], self.release)?;
+        // The line runs as written, because the image has its own tools.
+        let command = self
+            .release
+            .map(|line| Command::of(vec!["sh".into(), "-c".into(), line]));
+        let mut release = Release::of(&self.drafts[0], command)?;
         upload.released = release.is_some();
         let assign = |spec: &mut AgentSpec| {
             (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(Box::new(upload.clone())));

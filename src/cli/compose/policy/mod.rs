@@ -3,6 +3,8 @@
 //! A key that an earlier release only warned about stays a warning where the cluster does not allow it, so that a file which could be
 //! applied still can.
 
+mod storage;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
@@ -13,22 +15,15 @@ use super::{
         Report,
         Severity::{self, Invalid, Unsupported, Warning},
     },
-    mounts::mount,
     service::Request,
 };
 use crate::{
     cli::agents::spec::merge,
     client::{Client, ClientError},
-    model::{
-        AgentSpec, ChangePolicy, ContainerSpec, Grant, ImagePolicy, Injection, Mount, MountKind, Name,
-        is_default_secret_path,
-    },
+    model::{AgentSpec, ContainerSpec, Grant, ImagePolicy, Name},
 };
 
-/// Host paths that only set the time zone, which a service can do without.
-const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
-
-/// What is known of the cluster.
+/// The cluster's version, policy and agents.
 #[derive(Default)]
 pub(super) struct Cluster {
     pub is_v3: bool,
@@ -106,7 +101,7 @@ impl Fitting<'_> {
             .is_some_and(|policy| policy.has_grant(grant))
     }
 
-    /// What an admin has to run so that the policy has these flags.
+    /// The command with which an admin gives the policy these flags.
     fn remedy(&self, flags: &str) -> String {
         match (self.cluster.is_v3, &self.cluster.policy) {
             (false, _) => {
@@ -164,130 +159,6 @@ impl Fitting<'_> {
         };
         self.note(severity, "build", &text);
         self.request.build = None;
-    }
-
-    fn mounts(&mut self) {
-        let earlier = self.current.and_then(|current| current.container.as_deref());
-        let mut mounts = std::mem::take(&mut self.request.container.mounts);
-        // A directory that was empty at first may have been filled by a local run since. The data in the cluster stays in use.
-        self.request.files.retain(|copied| {
-            let is_its_volume = |source: &String| copied.volume.as_ref() == Some(source);
-            let mut volumes = earlier.into_iter().flat_map(|earlier| &earlier.mounts);
-            let kept = volumes.find(|one| one.target == copied.target && is_its_volume(&one.source));
-            if let Some(kept) = kept {
-                let text = format!("{} keeps its volume `{}`, so its local files are not copied; rename the directory to copy them", kept.target, kept.source);
-                self.report.note(Warning, self.name, "volumes", &text);
-            }
-            mounts.extend(kept.cloned());
-            kept.is_none()
-        });
-        // Applying from a checkout that lacks a build's output would otherwise take the files away.
-        let was_copied = |one: &&Mount| {
-            let copies = earlier
-                .filter(|earlier| earlier.files.is_some())
-                .into_iter()
-                .flat_map(|earlier| &earlier.mounts);
-            (one.kind == MountKind::Empty || self.request.stand_ins.contains(&one.source))
-                && copies
-                    .filter(|copy| copy.kind == MountKind::Empty)
-                    .any(|copy| copy.target == one.target)
-        };
-        let is_lost = |one: &&Mount| one.kind != MountKind::Empty || self.request.files.is_empty();
-        if let Some(lost) = mounts.iter().filter(was_copied).find(is_lost) {
-            let text = format!(
-                "{} has files in the running agent, but its source is now missing or empty; restore them",
-                lost.target
-            );
-            self.note(Unsupported, "volumes", &text);
-        }
-        mounts.retain(|one| {
-            let consequence = format!("{} is not mounted", one.target);
-            let is_needed = one.kind != MountKind::Tmpfs && !TIME_ZONE_FILES.contains(&one.source.as_str());
-            let severity = if is_needed { Unsupported } else { Warning };
-            if !self.cluster.is_v3 {
-                return self.allows(Grant::ImageUser, severity, "volumes", &consequence);
-            }
-            one.needed_grants()
-                .all(|grant| self.allows(grant, severity, "volumes", &consequence))
-        });
-        self.request.container.mounts = mounts;
-    }
-
-    /// Docker Compose passes unnamed volumes on to a service's next container. Here they become volumes of the project.
-    fn unnamed_volumes(&mut self) {
-        let container = &mut self.request.container;
-        container.keeps_image_volumes = self.spec.replicas == 1;
-        let has_data = |one: &&mut Mount| {
-            one.kind == MountKind::Anonymous && !one.read_only && !Mount::is_disposable(&one.target)
-        };
-        for one in container.mounts.iter_mut().filter(has_data) {
-            if self.spec.replicas == 1 {
-                *one = Mount::unnamed_volume(&self.spec.name, one.target.clone());
-            } else {
-                let text = format!(
-                    "each replica's {} would be deleted with its container; use a named volume, or `tmpfs`",
-                    one.target
-                );
-                self.report.note(Unsupported, self.name, "volumes", &text);
-            }
-        }
-    }
-
-    fn files(&mut self) {
-        let has_files = !self.request.files.is_empty();
-        if has_files
-            && !self.allows(
-                Grant::ImageUser,
-                Unsupported,
-                "volumes",
-                "the project's files and configs are not mounted",
-            )
-        {
-            self.request.files.clear();
-        }
-        let writable = self.request.files.iter().filter(|one| one.is_writable);
-        let writable = Vec::from_iter(writable.map(|one| one.target.as_str())).join(", ");
-        if !writable.is_empty() {
-            let text = format!(
-                "each container gets a copy of {writable}, and loses what it writes there; keep data in a named volume, and mark the rest `:ro`"
-            );
-            self.note(Warning, "volumes", &text);
-        }
-        // The image's own files in a directory are hidden, as by a bind mount.
-        let directories = self.request.files.iter().filter(|one| one.volume.is_some());
-        let mounts = &mut self.request.container.mounts;
-        mounts.extend(directories.map(|one| mount(MountKind::Empty, "", &one.target)));
-        mounts.sort_by(|one, other| one.target.cmp(&other.target));
-
-        let mut secrets = std::mem::take(&mut self.request.container.secrets);
-        secrets.retain(|path, _| {
-            (self.cluster.is_v3 && is_default_secret_path(path))
-                || self.allows(
-                    Grant::ImageUser,
-                    Unsupported,
-                    "secrets",
-                    &format!("{path} is not mounted"),
-                )
-        });
-        for name in secrets.values() {
-            if !self
-                .spec
-                .secrets
-                .iter()
-                .any(|one| one.name == *name && one.env.is_none())
-            {
-                let on_change = Some(ChangePolicy::Restart);
-                self.spec.secrets.push(Injection {
-                    name: name.clone(),
-                    env: None,
-                    on_change,
-                });
-            }
-        }
-        self.request
-            .secret_values
-            .retain(|name, _| secrets.values().any(|used| used == name));
-        self.request.container.secrets = secrets;
     }
 
     fn privileges(&mut self) {
@@ -442,7 +313,9 @@ impl Fitting<'_> {
         };
         if others == plain
             && self.request.files.is_empty()
-            && self.current.is_some_and(|one| one.container.is_none())
+            && self
+                .current
+                .is_some_and(|one| one.container.is_none() && one.image == self.spec.image)
         {
             self.request.container = others;
         }

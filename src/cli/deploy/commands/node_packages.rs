@@ -3,17 +3,27 @@
 //! A stamp in `node_modules` marks the directory as installed by `deploy`, which then keeps it up to date. A directory that the user
 //! installed is bundled as it is.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
-use super::{DeployArgs, infer::Sources, list_project, project::Project};
-use crate::{cli::CliError, model::digest::Digest};
+use crate::{
+    cli::{
+        CliError,
+        deploy::{DeployArgs, dockerfile, infer::Sources, list_project, project::Project},
+    },
+    model::digest::Digest,
+};
 
 const STAMP: &str = "node_modules/.quorate-installed";
 
+/// Keeps a partial installation from being taken for the user's own. It is outside `node_modules`, which `npm ci` empties.
+const UNFINISHED: &str = ".quorate-installing";
+
 /// Each lock file, with the command that installs exactly its packages. The first one that exists counts.
-const INSTALLERS: [(&str, &str); 5] = [
+const INSTALLERS: [(&str, &str); 7] = [
     ("npm-shrinkwrap.json", "npm ci --no-audit --no-fund"),
     ("package-lock.json", "npm ci --no-audit --no-fund"),
+    ("bun.lock", "bun install --frozen-lockfile"),
+    ("bun.lockb", "bun install --frozen-lockfile"),
     ("pnpm-lock.yaml", "pnpm install --frozen-lockfile"),
     (
         "yarn.lock",
@@ -29,7 +39,10 @@ const INSTALLERS: [(&str, &str); 5] = [
 const OUTPUTS: [&str; 6] = ["dist", "build", "lib", "out", ".next", ".output"];
 
 /// Prepares a project whose command and build are left to `deploy`, and adds the build's output to its files.
-pub(super) async fn provide(args: &DeployArgs, project: &mut Project) -> Result<(), CliError> {
+pub(in crate::cli::deploy) async fn provide(
+    args: &DeployArgs,
+    project: &mut Project,
+) -> Result<(), CliError> {
     let (root, settings) = (project.location.root.clone(), &project.settings);
     let has = |name: &str| root.join(name).exists();
     let is_inferred = args.spec.command.is_empty()
@@ -37,7 +50,13 @@ pub(super) async fn provide(args: &DeployArgs, project: &mut Project) -> Result<
         && settings.agents.is_none()
         && settings.build.is_none()
         && project.location.script.is_none();
-    if !is_inferred || !has("package.json") || has("node_modules") && !has(STAMP) {
+    let is_ours = has(STAMP) || has(UNFINISHED);
+    if !is_inferred
+        || !has("package.json")
+        || has("node_modules") && !is_ours
+        || is_workspace_member(&root)
+        || dockerfile::Plan::is_certain(args, project)?
+    {
         return Ok(());
     }
     let (dir, listing, _) = list_project(project.clone()).await?;
@@ -46,7 +65,7 @@ pub(super) async fn provide(args: &DeployArgs, project: &mut Project) -> Result<
         dir: &dir,
         listing: &listing,
     };
-    if sources.has_python() || !has(STAMP) && sources.check_node_modules().is_ok() {
+    if sources.has_python() || !is_ours && sources.check_node_modules().is_ok() {
         return Ok(());
     }
     let manifest = sources.node_manifest();
@@ -60,6 +79,14 @@ pub(super) async fn provide(args: &DeployArgs, project: &mut Project) -> Result<
     Ok(())
 }
 
+/// The packages of a workspace are installed at its root, outside the deployed directory.
+fn is_workspace_member(root: &Path) -> bool {
+    root.ancestors().skip(1).any(|dir| {
+        let manifest = fs::read_to_string(dir.join("package.json")).unwrap_or_default();
+        manifest.contains("\"workspaces\"") || dir.join("pnpm-workspace.yaml").exists()
+    })
+}
+
 async fn install(project: &Project, root: &Path) -> Result<(), CliError> {
     let (mut hash, mut command) = (Digest::default(), None);
     for (file, installer) in INSTALLERS {
@@ -69,22 +96,21 @@ async fn install(project: &Project, root: &Path) -> Result<(), CliError> {
         }
     }
     let (stamp, wanted) = (root.join(STAMP), hash.finish().id.to_string());
-    let is_current = fs::read_to_string(&stamp).is_ok_and(|found| found == wanted);
+    let unfinished = root.join(UNFINISHED);
+    let is_current = !unfinished.exists() && fs::read_to_string(&stamp).is_ok_and(|found| found == wanted);
     let Some(command) = command.filter(|_| !is_current) else {
         return Ok(());
     };
-    let write = |text: &str| {
-        let written = fs::create_dir_all(root.join("node_modules")).and_then(|()| fs::write(&stamp, text));
-        written.map_err(|error| {
-            CliError::local(
-                format!("cannot write {STAMP}: {error}"),
-                "deploy from a writable directory",
-            )
-        })
+    let unwritable = |error: io::Error| {
+        CliError::local(
+            format!("cannot write in {}: {error}", root.display()),
+            "deploy from a writable directory",
+        )
     };
-    // An empty stamp keeps a partial installation from being taken for the user's own. `npm ci` deletes it, so it is written twice.
-    write("")?;
-    let installed = project.run_build(command).await;
-    write(if installed.is_ok() { &wanted } else { "" })?;
-    installed
+    fs::write(&unfinished, "").map_err(unwritable)?;
+    project.run_build(command).await?;
+    fs::create_dir_all(root.join("node_modules"))
+        .and_then(|()| fs::write(stamp, wanted))
+        .and_then(|()| fs::remove_file(unfinished))
+        .map_err(unwritable)
 }
