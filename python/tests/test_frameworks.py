@@ -42,6 +42,12 @@ urlpatterns = [path("admin/", admin.site.urls)]
 """,
 }
 
+DJANGO_VIEWS = """from django.contrib.auth.models import User
+from django.http import HttpResponse
+from django.urls import path
+urlpatterns = [path("users", lambda _: HttpResponse(User.objects.count())), path("broken", lambda _: 1 / 0)]
+"""
+
 WHITENOISE = """MIDDLEWARE.insert(0, "whitenoise.middleware.WhiteNoiseMiddleware")
 STATIC_URL, STATIC_ROOT = "/static/", "staticfiles"
 STORAGES = {"staticfiles": {"BACKEND": "django.contrib.staticfiles.storage.ManifestStaticFilesStorage"}}
@@ -130,6 +136,19 @@ class Frameworks(unittest.TestCase):
             "mysite/settings.py": DJANGO["mysite/settings.py"] + WHITENOISE,
         }
         self.check_admin(self.deploy("hosted", {**DJANGO, **files}))
+
+    def test_django_without_its_key_fails_to_deploy(self) -> None:
+        settings = DJANGO["mysite/settings.py"] + "import os; SECRET_KEY = os.getenv('KEY')"
+        self.addCleanup(cluster.client.remove, "keyless")
+        with self.assertRaisesRegex(AssertionError, "SECRET_KEY is empty"):
+            self.deploy("keyless", {**DJANGO, "requirements.txt": "django", "mysite/settings.py": settings})
+
+    def test_django_has_its_tables_and_logs_its_errors(self) -> None:
+        site, _ = self.deploy("tables", {**DJANGO, "requirements.txt": "django", "mysite/urls.py": DJANGO_VIEWS})
+        self.assertRaises(AssertionError, site.call, f"{site.root}/broken")
+        self.assertEqual(site.call(f"{site.root}/users"), "0")
+        line = [cluster.program, "--dir", str(cluster.directory), "agent", "logs", "tables"]
+        self.assertIn("ZeroDivisionError", subprocess.check_output(line, stderr=subprocess.STDOUT, text=True))
 
     def test_flask(self) -> None:
         for site in self.deploy("flask", {"requirements.txt": "flask\ngunicorn", "app.py": FLASK, "static/a.css": "red"}):

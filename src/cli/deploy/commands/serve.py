@@ -12,6 +12,7 @@ the path prefix cannot be configured once: it is taken from each request. This f
 
 from __future__ import annotations
 
+import logging
 import os
 import runpy
 import shutil
@@ -29,6 +30,24 @@ WSGI_WORKERS = ("sync", "gthread", "gevent", "eventlet")
 
 # The most layers of middleware that are searched for the application.
 MAX_LAYERS = 16
+
+# Runs in `manage.py shell`. Without a key or without its tables, Django starts normally and then fails its requests.
+DJANGO_CHECKS = """
+import os, sys
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
+try:
+    "contrib.messages" in str(settings.MIDDLEWARE) and settings.SECRET_KEY
+except ImproperlyConfigured:
+    sys.exit(os.EX_CONFIG)
+database, code = settings.DATABASES.get("default", {}), os.path.realpath(os.environ["QUORATE_CODE_DIR"])
+path = os.path.realpath(str(database.get("NAME")))
+if "sqlite" in database.get("ENGINE", "") and path.startswith(code + os.sep) and not path.endswith(":memory:"):
+    print("quorate: the SQLite database is beside the code, so its data is lost when the replica is updated or moved")
+    if not os.path.exists(path) or not os.path.getsize(path):
+        call_command("migrate", interactive=False, verbosity=0)
+"""
 
 
 def module(name: str) -> Any:
@@ -61,6 +80,7 @@ def wsgi_with_prefix(app: Any) -> Any:
             environ["SCRIPT_NAME"] = prefix
         return app(environ, start_response)
 
+    log_django_errors()
     return with_static_files(call, "StaticFilesHandler")
 
 
@@ -87,15 +107,34 @@ def asgi_with_prefix(app: Any) -> Any:
                 scope.update(path=prefix + scope["path"], raw_path=prefix.encode("latin-1") + scope["raw_path"])
         await app(scope, receive, send)
 
+    log_django_errors()
     return with_static_files(call if understands_root_path(app) else app, "ASGIStaticFilesHandler")
 
 
-def collect_static_files() -> None:
+def prepare_django() -> None:
     """Does what a hosting platform does when it builds a Django project."""
     scripts = glob("manage.py") or glob("*/manage.py")
-    if len(scripts) != 1 or os.environ.get("DISABLE_COLLECTSTATIC") or not find_spec("django"):
+    if len(scripts) != 1 or not find_spec("django"):
         return
-    line = [sys.executable, scripts[0], "collectstatic", "--noinput"]
+    line = [sys.executable, scripts[0], "shell", "--verbosity", "0", "--command", DJANGO_CHECKS]
+    # Any other failure is only logged, because the server may use other settings than `manage.py`.
+    if subprocess.run(line, stdin=subprocess.DEVNULL, check=False).returncode == os.EX_CONFIG:
+        sys.exit("quorate: Django's SECRET_KEY is empty; pass the variable that the settings read with --secret or --env-file")
+    if not os.environ.get("DISABLE_COLLECTSTATIC"):
+        collect_static_files(scripts[0])
+
+
+def log_django_errors() -> None:
+    """Without DEBUG, Django's default is to report failed requests only by email."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    if settings is not None and settings.configured and not (settings.DEBUG or settings.LOGGING or logging.root.handlers):
+        handler = logging.StreamHandler()
+        handler.setLevel(logging.ERROR)
+        logging.getLogger("django").addHandler(handler)
+
+
+def collect_static_files(script: str) -> None:
+    line = [sys.executable, script, "collectstatic", "--noinput"]
     done = subprocess.run(line, capture_output=True, text=True, errors="replace", check=False)
     is_unused = "without having set the STATIC_ROOT" in done.stderr or "Unknown command" in done.stderr
     if done.returncode and not is_unused:
@@ -160,7 +199,7 @@ def wrap_loaded_app(config: Any) -> None:
 
 
 def uvicorn(args: list[str]) -> None:
-    collect_static_files()
+    prepare_django()
     after_uvicorn_loads(wrap_loaded_app)
     if "PORT" in os.environ:
         os.environ.setdefault("UVICORN_PORT", os.environ["PORT"])
@@ -168,7 +207,7 @@ def uvicorn(args: list[str]) -> None:
 
 
 def gunicorn(args: list[str]) -> None:
-    collect_static_files()
+    prepare_django()
     sys.argv = ["gunicorn", *args]
     server = module("gunicorn.app.wsgiapp").WSGIApplication("%(prog)s [OPTIONS] [APP_MODULE]")
     worker, plain_load = str(server.cfg.settings["worker_class"].get()), server.load
@@ -192,7 +231,7 @@ def serve_wsgi(target: str, host: str, port: int, args: list[str]) -> None:
         return
     if args:
         sys.exit("quorate: `args` are passed to gunicorn, which is not installed; add it to the dependencies")
-    collect_static_files()
+    prepare_django()
     app = wsgi_with_prefix(load(target))
     if find_spec("waitress"):
         module("waitress").serve(app, host=host, port=port, clear_untrusted_proxy_headers=False)
