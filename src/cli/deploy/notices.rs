@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use ignore::gitignore::GitignoreBuilder;
 use serde_json::json;
 
-use super::{commands::platforms, files::Listing, infer::Sources, specs::Draft};
+use super::{commands::platforms, files::Listing, infer::Sources, project::PROJECT_FILE, specs::Draft};
 use crate::model::{AgentKind, AgentSpec, DisconnectPolicy, ExposeProtocol, text::escaped};
 
 /// The most files that a notice names.
@@ -100,16 +100,21 @@ pub(super) fn about_inference(draft: &Draft) {
 
 /// Warnings about the settings that a hosting platform would provide, and that a spec lacks.
 pub(super) fn missing_settings(sources: &Sources<'_>, draft: &Draft) -> Vec<String> {
-    let (spec, mut found) = (&draft.spec, Vec::new());
-    let is_set = |name: &str| {
-        spec.env.contains_key(name) || spec.inputs().any(|(_, one)| one.env.as_deref() == Some(name))
-    };
+    let mut found = Vec::new();
     let mut unset = platforms::variables(sources);
-    unset.retain(|name| !is_set(name));
+    unset.retain(|name| !draft.sets_variable(name));
     if !unset.is_empty() {
         let names = unset.join(", ");
         found.push(format!(
             "render.yaml sets variables that the agent lacks: {names}; pass them with --env or --secret"
+        ));
+    }
+    if let Some(steps) =
+        platforms::skipped_build_steps(sources).filter(|_| !sources.dir.join(PROJECT_FILE).exists())
+    {
+        found.push(format!(
+            "render.yaml builds with `{steps}`, which is not run; in quorate.toml, set `release` for steps that prepare a \
+             database, and `build` for those that generate files"
         ));
     }
     found

@@ -293,6 +293,12 @@ impl Assembly<'_> {
             earlier: None,
         };
         draft.spec.args.splice(..0, words.into_iter().skip(1));
+        for (name, value) in draft.commands.iter().flat_map(|all| &all.env) {
+            if !draft.sets_variable(name) {
+                draft.spec.env.insert(name.clone(), value.clone());
+                draft.inferred.push(("variable", name.clone()));
+            }
+        }
         draft.require(main.interpreter)?;
         Ok(draft)
     }
@@ -402,6 +408,15 @@ impl Draft {
                 .or_insert_with(|| value.clone());
         }
         self.constrain(&dependencies.constraints)
+    }
+
+    /// Whether `env`, a secret or a config sets a variable.
+    pub fn sets_variable(&self, name: &str) -> bool {
+        self.spec.env.contains_key(name)
+            || self
+                .spec
+                .inputs()
+                .any(|(_, one)| one.env.as_deref() == Some(name))
     }
 
     pub fn has_inferred_name(&self) -> bool {

@@ -163,7 +163,7 @@ fn settings_that_a_platform_would_provide_are_named() {
         ("Procfile", "web: ./serve"),
         (
             "render.yaml",
-            "services: [{envVars: [{key: DATABASE_URL}, {key: PYTHON_VERSION}]}]",
+            "services: [{type: web, startCommand: a, buildCommand: pip install . && ./seed, envVars: [{key: DATABASE_URL}, {key: PYTHON_VERSION}]}]",
         ),
     ];
     let (tree, listing) = (tree(&files), &Default::default());
@@ -177,7 +177,8 @@ fn settings_that_a_platform_would_provide_are_named() {
         |line| notices::missing_settings(&sources, &plan_of(&files, line).unwrap().agents[0].0).join("\n");
     let bare = warnings("shop");
     assert!(bare.contains("lacks: DATABASE_URL;"), "{bare}");
-    assert_eq!(warnings("shop --env DATABASE_URL=postgres://db"), "");
+    let rest = warnings("shop --env DATABASE_URL=postgres://db");
+    assert!(rest.starts_with("render.yaml builds with `./seed`,"), "{rest}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Recognises Django, FastAPI, Starlette, Flask, Streamlit, Gradio and MCP servers by the text of their entry modules.
+//! Recognises Django, FastAPI, Starlette, Flask, Dash, Streamlit, Gradio and MCP servers by the text of their entry modules.
 
 use std::path::Path;
 
@@ -36,6 +36,11 @@ fn imports(code: &str, package: &str) -> bool {
 
 pub(super) fn is_gradio(code: &str) -> bool {
     imports(code, "gradio") && code.contains(".launch(")
+}
+
+/// Whether importing a module gives its Dash application a layout. Some get theirs from another module, or in `__main__`.
+fn is_complete_dash(code: &str) -> bool {
+    variable(code, &["Dash"]).is_some_and(|name| code.contains(&format!("\n{name}.layout")))
 }
 
 pub(super) fn is_mcp(code: &str) -> bool {
@@ -162,6 +167,14 @@ fn recognise(sources: &Sources<'_>, path: &Path, protocol: Option<ExposeProtocol
     // Flask-SocketIO has a server of its own.
     if let Some(name) = variable(&code, &["Flask"]).filter(|_| !code.contains("SocketIO(")) {
         return app("wsgi", name);
+    }
+    let is_dash_server = |line: &str| line.starts_with("server = ") && line.contains(".server");
+    if imports(&code, "dash")
+        && code.lines().any(is_dash_server)
+        && sources.mentions("gunicorn")
+        && is_complete_dash(&code)
+    {
+        return app("wsgi", "server");
     }
     if is_gradio(&code) {
         return Some(sticky("gradio"));

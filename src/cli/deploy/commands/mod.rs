@@ -12,6 +12,8 @@ mod shell;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use super::infer::{Program, Sources};
 use crate::{cli::CliError, model::ExposeProtocol};
 
@@ -54,6 +56,8 @@ pub(super) struct Commands {
     /// The types in the `Procfile` that are not started.
     pub skipped: Vec<String>,
     pub release: Option<Command>,
+    /// The variables that the hosting platform's file sets.
+    pub env: BTreeMap<String, String>,
 }
 
 /// The settings that affect the choice.
@@ -138,6 +142,7 @@ pub(super) fn find(sources: &Sources<'_>, wishes: &Wishes<'_>) -> Result<Option<
             others: procfile.others,
             skipped: procfile.skipped,
             release: procfile.release,
+            env: procfile.env,
         },
     }))
 }

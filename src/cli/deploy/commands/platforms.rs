@@ -1,10 +1,13 @@
-//! Reads the start command and the variables from the files of Render and Railway.
+//! Reads the commands and the variables from the files of Render and Railway.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use serde_json::Value;
 
 use crate::cli::{agents::documents, deploy::infer::Sources};
+
+/// The variables that configure the platform, and not the program.
+const OF_THE_PLATFORM: [&str; 3] = ["PORT", "PYTHON_VERSION", "NODE_VERSION"];
 
 fn document(sources: &Sources<'_>, name: &str) -> Value {
     // A file that cannot be parsed gives no hints.
@@ -12,8 +15,68 @@ fn document(sources: &Sources<'_>, name: &str) -> Value {
     documents.into_iter().next().unwrap_or_default()
 }
 
-/// The command line of the project's only web service, unless it is a script of several lines.
-pub(super) fn start_command(sources: &Sources<'_>) -> Option<String> {
+/// The settings of a project's only web service.
+pub(super) struct Service(Value);
+
+/// The words of the build steps that `deploy` has its own way to do.
+const KNOWN_STEPS: [&str; 6] = [
+    " install",
+    "uv sync",
+    "npm ci",
+    "npm run build",
+    "collectstatic",
+    "chmod ",
+];
+
+impl Service {
+    pub fn start(&self) -> &str {
+        self.0["startCommand"].as_str().unwrap_or_default().trim()
+    }
+
+    /// Railway also takes a list with one command.
+    pub fn release(&self) -> Option<&str> {
+        let command = &self.0["preDeployCommand"];
+        command.as_str().or(command[0].as_str())
+    }
+
+    /// The variables whose values are in the file.
+    pub fn env(&self) -> BTreeMap<String, String> {
+        let entry = |entry: &Value| {
+            let name = entry["key"]
+                .as_str()
+                .filter(|name| !OF_THE_PLATFORM.contains(name))?;
+            let value = match &entry["value"] {
+                Value::String(text) => text.clone(),
+                value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
+                _ => return None,
+            };
+            Some((name.to_owned(), value))
+        };
+        self.0["envVars"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(entry)
+            .collect()
+    }
+}
+
+/// The steps of Render's `buildCommand` that nothing here replaces.
+pub(in crate::cli::deploy) fn skipped_build_steps(sources: &Sources<'_>) -> Option<String> {
+    let service = service(sources)?;
+    let steps = service.0["buildCommand"]
+        .as_str()?
+        .split(['\n', ';'])
+        .flat_map(|part| part.split("&&"));
+    let is_skipped = |step: &&str| {
+        !step.is_empty() && !step.starts_with('#') && !KNOWN_STEPS.iter().any(|known| step.contains(known))
+    };
+    let skipped = Vec::from_iter(steps.map(str::trim).filter(is_skipped));
+    (!skipped.is_empty()).then(|| skipped.join(" && "))
+}
+
+/// `None` if there is no such service, or its start command is a script of several lines.
+pub(super) fn service(sources: &Sources<'_>) -> Option<Service> {
     let render = document(sources, "render.yaml");
     let services = render["services"].as_array().into_iter().flatten();
     let services =
@@ -29,12 +92,13 @@ pub(super) fn start_command(sources: &Sources<'_>) -> Option<String> {
         _ => Value::Null,
     };
     let of_railway = ["railway.json", "railway.toml"].map(|name| document(sources, name)["deploy"].clone());
-    let line = |service: Value| Some(service["startCommand"].as_str()?.trim().to_owned());
+    let is_usable =
+        |line: &str| !line.is_empty() && !line.contains('\n') && !names_missing_module(sources, line);
     [of_render]
         .into_iter()
         .chain(of_railway)
-        .filter_map(line)
-        .find(|line| !line.is_empty() && !line.contains('\n') && !names_missing_module(sources, line))
+        .map(Service)
+        .find(|service| is_usable(service.start()))
 }
 
 /// Whether a line serves a `package.module:app` that the project lacks. The platform's own settings may override a stale file.
@@ -68,9 +132,8 @@ pub(in crate::cli::deploy) fn variables(sources: &Sources<'_>) -> Vec<String> {
     let services = render["services"].as_array().into_iter().flatten();
     let entries = services.filter_map(|one| one["envVars"].as_array()).flatten();
     let names = entries.filter_map(|entry| entry["key"].as_str());
-    // These configure the platform, and not the program.
     names
-        .filter(|name| !["PORT", "PYTHON_VERSION", "NODE_VERSION"].contains(name))
+        .filter(|name| !OF_THE_PLATFORM.contains(name))
         .map(str::to_owned)
         .collect()
 }

@@ -1,5 +1,7 @@
 //! Reads a `Procfile`, whose lines have the form `TYPE: COMMAND`.
 
+use std::collections::BTreeMap;
+
 use super::{Command, Listens, frameworks, node, platforms, shell};
 use crate::{
     cli::{CliError, deploy::infer::Sources},
@@ -32,6 +34,7 @@ pub(super) struct Procfile {
     pub others: Vec<(String, Command)>,
     pub skipped: Vec<String>,
     pub release: Option<Command>,
+    pub env: BTreeMap<String, String>,
 }
 
 /// As on Heroku, other lines are ignored, and a later entry replaces an earlier one of its type.
@@ -63,11 +66,11 @@ fn entries(text: &str) -> Result<Vec<(&str, &str)>, CliError> {
 pub(super) fn read(sources: &Sources<'_>, selected: Option<&[String]>) -> Result<Procfile, CliError> {
     let text = sources.manifest("Procfile");
     let mut entries = entries(&text)?;
-    let start = entries
-        .is_empty()
-        .then(|| platforms::start_command(sources))
-        .flatten();
-    entries.extend(start.as_deref().map(|line| ("web", line)));
+    let service = entries.is_empty().then(|| platforms::service(sources)).flatten();
+    if let Some(service) = &service {
+        entries.push(("web", service.start()));
+        entries.extend(service.release().map(|line| ("release", line)));
+    }
     let release = entries.iter().position(|(kind, _)| *kind == "release");
     let release = release.map(|at| entries.remove(at).1);
     let is_listed = |name: &&String| entries.iter().any(|(kind, _)| *kind == name.as_str());
@@ -98,6 +101,7 @@ pub(super) fn read(sources: &Sources<'_>, selected: Option<&[String]>) -> Result
         others.push((kind.to_owned(), node::with_local_programs(sources, command)));
     }
     Ok(Procfile {
+        env: service.as_ref().map(platforms::Service::env).unwrap_or_default(),
         main: (!others.is_empty()).then(|| others.remove(0).1),
         others,
         skipped: skipped

@@ -11,7 +11,7 @@ const RUNNERS: [&str; 4] = ["poetry run ", "pipenv run ", "uv run ", "pdm run "]
 /// The words that cannot follow `exec`.
 const BUILTINS: &str = ". : [ cd done esac eval exec exit export fi set source trap wait }";
 
-/// Splits a line after each unquoted `;`, `&` and `|`.
+/// Splits a line after each unquoted `;`, `&`, `|` and line break.
 fn segments(line: &str) -> Vec<&str> {
     let (mut found, mut start, mut quote, mut previous) = (Vec::new(), 0, None, ' ');
     let mut characters = line.char_indices();
@@ -19,7 +19,7 @@ fn segments(line: &str) -> Vec<&str> {
         match (quote, character) {
             (None | Some('"'), '\\') => _ = characters.next(),
             (None, '\'' | '"') => quote = Some(character),
-            (None, ';' | '&' | '|') if !matches!(previous, '>' | '<') => {
+            (None, ';' | '&' | '|' | '\n') if !matches!(previous, '>' | '<') => {
                 found.push(&line[start..=at]);
                 start = at + 1;
             }
@@ -49,7 +49,7 @@ pub(super) fn command(line: &str, launch: impl Fn(&str) -> Option<String>) -> Co
     let line = line.trim();
     let (parts, mut interpreter, mut text) = (segments(line), None, String::new());
     let needs_shell = parts.len() > 1
-        || line.contains(['$', '`', '<', '>', '*', '?', '~', '(', '#'])
+        || line.contains(['$', '`', '<', '>', '*', '?', '~', '(', '#', '\n'])
         || line.split(' ').next().is_some_and(|first| first.contains('='));
     let launcher = match parts.iter().any(|part| part.trim_start().starts_with("cd ")) {
         true => format!("\"$QUORATE_CODE_DIR/{}\"", LAUNCHER.0),

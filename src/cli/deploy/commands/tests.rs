@@ -84,6 +84,16 @@ fn frameworks_are_recognised_in_their_usual_layouts() {
             ],
             "SERVE mcp sum",
         ),
+        (
+            &[
+                (
+                    "app.py",
+                    "import dash\napp = dash.Dash()\nserver = app.server\napp.layout = []",
+                ),
+                ("requirements.txt", "gunicorn"),
+            ],
+            "SERVE wsgi app:server",
+        ),
         (&[("hello.py", FLASK), ("models.py", "")], "SERVE wsgi hello:app"),
         (&[("blog/__init__.py", factory)], "SERVE wsgi blog:create_app()"),
         (
@@ -322,4 +332,20 @@ fn a_port_in_the_configuration_of_gunicorn_is_used() {
         let specs = specs_of(&[("Procfile", &line), ("web.py", bind)], "shop").unwrap();
         assert_eq!(specs[0].ports, [port], "{options} {bind}");
     }
+}
+
+#[test]
+fn render_yaml_gives_variables_and_a_release_job() {
+    let file = "services: [{type: web, startCommand: ./serve, preDeployCommand: ./migrate, \
+        envVars: [{key: WORKERS, value: 4}, {key: MODE, value: slow}, {key: KEY, value: weak}, {key: PORT, value: 1}]}]";
+    let plan = plan_of(
+        &[("render.yaml", file)],
+        "shop --expose http --env MODE=fast --secret key=KEY",
+    )
+    .unwrap();
+    assert_eq!(
+        serde_json::to_string(&plan.agents[0].0.spec.env).unwrap(),
+        r#"{"MODE":"fast","WORKERS":"4"}"#
+    );
+    assert!(line(&plan.release.unwrap().0.job).ends_with(" ./migrate"));
 }
