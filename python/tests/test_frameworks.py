@@ -147,7 +147,7 @@ class Frameworks(unittest.TestCase):
         site, _ = self.deploy("tables", {**DJANGO, "requirements.txt": "django", "mysite/urls.py": DJANGO_VIEWS})
         self.assertRaises(AssertionError, site.call, f"{site.root}/broken")
         self.assertEqual(site.call(f"{site.root}/users"), "0")
-        line = [cluster.program, "--dir", str(cluster.directory), "agent", "logs", "tables"]
+        line = [str(cluster.program), "--dir", str(cluster.directory), "agent", "logs", "tables"]
         self.assertIn("ZeroDivisionError", subprocess.check_output(line, stderr=subprocess.STDOUT, text=True))
 
     def test_flask(self) -> None:
