@@ -137,7 +137,7 @@ fn yaml_options() -> serde_saphyr::Options {
 enum Kind {
     /// A spec, a collection, or a list of them.
     Spec,
-    /// The services of a Compose file, by name.
+    /// The services of a Compose file by name, or the list in `render.yaml`.
     Services,
     /// One of them.
     Service,
@@ -157,7 +157,7 @@ impl Kind {
             (Self::Spec, "agents") | (Self::Service, COMPOSE_EXTENSION) => Self::Spec,
             (Self::Spec, "services") => Self::Services,
             (Self::Services, _) => Self::Service,
-            (Self::Service, "healthcheck" | "build") => Self::Part,
+            (Self::Service, "healthcheck" | "build" | "envVars") => Self::Part,
             (Self::Service, "command" | "entrypoint" | "environment" | "labels") | (Self::Part, "test") => {
                 Self::Strings
             }
@@ -174,10 +174,11 @@ impl Kind {
 
     fn of_entry(self) -> Self {
         match self {
+            Self::Services => Self::Service,
             Self::Spec | Self::Part => self,
             Self::Variables => Self::Part,
             Self::Strings => Self::String,
-            Self::Services | Self::Service | Self::String | Self::Other => Self::Other,
+            Self::Service | Self::String | Self::Other => Self::Other,
         }
     }
 }

@@ -100,7 +100,7 @@ pub(super) fn about_inference(draft: &Draft) {
 
 /// Warnings about the settings that a hosting platform would provide, and that a spec lacks.
 pub(super) fn missing_settings(sources: &Sources<'_>, draft: &Draft) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = platforms::invalid_files(sources);
     let mut unset = platforms::variables(sources);
     unset.retain(|name| !draft.sets_variable(name));
     if !unset.is_empty() {

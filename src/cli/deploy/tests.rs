@@ -179,6 +179,8 @@ fn settings_that_a_platform_would_provide_are_named() {
     assert!(bare.contains("lacks: DATABASE_URL;"), "{bare}");
     let rest = warnings("shop --env DATABASE_URL=postgres://db");
     assert!(rest.starts_with("render.yaml builds with `./seed`,"), "{rest}");
+    std::fs::write(location.root.join("render.yaml"), "services: [").unwrap();
+    assert!(warnings("shop").starts_with("render.yaml is invalid"));
 }
 
 #[test]

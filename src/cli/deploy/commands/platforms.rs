@@ -15,6 +15,19 @@ fn document(sources: &Sources<'_>, name: &str) -> Value {
     documents.into_iter().next().unwrap_or_default()
 }
 
+/// A warning for each platform's file that cannot be parsed.
+pub(in crate::cli::deploy) fn invalid_files(sources: &Sources<'_>) -> Vec<String> {
+    let warning = |name: &str| {
+        let text = Some(sources.manifest(name)).filter(|text| !text.is_empty())?;
+        let why = documents::parse(Path::new(name), &text).err()?;
+        Some(format!("{name} is invalid, and is not used: {why}"))
+    };
+    ["render.yaml", "railway.json", "railway.toml"]
+        .into_iter()
+        .filter_map(warning)
+        .collect()
+}
+
 /// The settings of a project's only web service.
 pub(super) struct Service(Value);
 
@@ -45,12 +58,7 @@ impl Service {
             let name = entry["key"]
                 .as_str()
                 .filter(|name| !OF_THE_PLATFORM.contains(name))?;
-            let value = match &entry["value"] {
-                Value::String(text) => text.clone(),
-                value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
-                _ => return None,
-            };
-            Some((name.to_owned(), value))
+            Some((name.to_owned(), entry["value"].as_str()?.to_owned()))
         };
         self.0["envVars"]
             .as_array()

@@ -337,7 +337,7 @@ fn a_port_in_the_configuration_of_gunicorn_is_used() {
 #[test]
 fn render_yaml_gives_variables_and_a_release_job() {
     let file = "services: [{type: web, startCommand: ./serve, preDeployCommand: ./migrate, \
-        envVars: [{key: WORKERS, value: 4}, {key: MODE, value: slow}, {key: KEY, value: weak}, {key: PORT, value: 1}]}]";
+        envVars: [{key: VERSION, value: 1.10}, {key: MODE, value: slow}, {key: KEY, value: weak}, {key: PORT, value: 1}]}]";
     let plan = plan_of(
         &[("render.yaml", file)],
         "shop --expose http --env MODE=fast --secret key=KEY",
@@ -345,7 +345,7 @@ fn render_yaml_gives_variables_and_a_release_job() {
     .unwrap();
     assert_eq!(
         serde_json::to_string(&plan.agents[0].0.spec.env).unwrap(),
-        r#"{"MODE":"fast","WORKERS":"4"}"#
+        r#"{"MODE":"fast","VERSION":"1.10"}"#
     );
     assert!(line(&plan.release.unwrap().0.job).ends_with(" ./migrate"));
 }
