@@ -328,6 +328,8 @@ fn routes() -> Routes {
     let routes = liveness::timeouts::routes(routes);
     let routes = access::join_tokens::routes(routes);
     let routes = access::tokens::routes(routes);
+    let routes = access::namespaces::routes(routes);
+    let routes = access::sso::routes(routes);
     let routes = access::browser::sign_in::routes(routes);
     let routes = cluster::dashboard::routes(routes);
     let routes = configs::values::routes(routes);

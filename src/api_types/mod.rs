@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use access::audit::*;
+pub use access::namespace::*;
 pub use access::sign_in::*;
+pub use access::sso::*;
 pub use access::token::*;
 pub use agents::*;
 pub use bundles::*;

@@ -173,6 +173,12 @@ pub enum CliCommand {
     Invite(cluster::setup::invite::InviteArgs),
     /// Drain a machine and take it out of the cluster; its data is kept
     Leave(cluster::setup::leave::LeaveArgs),
+    /// Manage namespaces: name prefixes with their own tokens and quotas
+    #[command(subcommand, visible_alias = "namespaces")]
+    Namespace(access::namespace::NamespaceCommand),
+    /// Manage the rules for single sign-on with OpenID Connect: people, CI jobs and callers of the gateway
+    #[command(subcommand)]
+    Sso(access::sso::SsoCommand),
 }
 
 /// The verbs that work on a manager's data, and so are not for [`run`].
@@ -223,6 +229,8 @@ impl CliCommand {
             Self::Engine(engines::engine::EngineCommand::Network(_)) => "engine network ls ENGINE",
             Self::Engine(_) => "engine ls",
             Self::Token(_) => "token ls",
+            Self::Namespace(_) => "namespace ls",
+            Self::Sso(_) => "sso ls",
             _ => return None,
         })
     }
@@ -323,6 +331,8 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         CliCommand::Engine(verb) => engines::engine::run(context, verb).await,
         CliCommand::Events(asked) => cluster::events::run(context, asked).await,
         CliCommand::Token(verb) => access::token::run(context, verb).await,
+        CliCommand::Namespace(verb) => Box::pin(access::namespace::run(context, verb)).await,
+        CliCommand::Sso(verb) => Box::pin(access::sso::run(context, verb)).await,
         CliCommand::Dashboard(asked) => Box::pin(access::dashboard::run(context, &asked)).await,
         CliCommand::Invite(asked) => Box::pin(cluster::setup::invite::run(context, asked)).await,
         // They are done before a client is made.

@@ -21,8 +21,10 @@ mod precondition;
 
 use serde::{Deserialize, Serialize};
 
+pub use access::namespace::*;
 pub use access::operation::Operation;
 pub use access::principal::*;
+pub use access::sso::*;
 pub use agents::*;
 pub use bundles::*;
 pub use certificates::*;
@@ -111,13 +113,17 @@ pub enum Command {
     Hub(HubCommand),
     /// Bundles.
     Bundle(BundleCommand),
+    /// Namespaces.
+    Namespace(NamespaceCommand),
+    /// Single sign-on.
+    Sso(SsoCommand),
 }
 
 impl Command {
     /// The kind of object that its family is about.
     pub fn family(&self) -> ObjectKind {
         match self {
-            Self::Cluster(_) => ObjectKind::Cluster,
+            Self::Cluster(_) | Self::Namespace(_) | Self::Sso(_) => ObjectKind::Cluster,
             Self::Config(_) => ObjectKind::Config,
             Self::Container(_) => ObjectKind::Container,
             Self::Agent(_) | Self::Bundle(_) => ObjectKind::Agent,
@@ -199,11 +205,8 @@ impl Command {
             {
                 2
             }
-            Self::Cluster(ClusterCommand::CreateToken(token))
-                if token.scope.as_ref().is_some_and(|scope| !scope.keys.is_empty()) =>
-            {
-                3
-            }
+            Self::Cluster(ClusterCommand::CreateToken(token)) if token.needs_v3() => 3,
+            Self::Namespace(_) | Self::Sso(_) => 3,
             Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| matches!(op, HubOp::Cancel(_))) => {
                 3
             }
@@ -313,6 +316,11 @@ pub enum Outcome {
         /// Whether the key did not exist before.
         created: bool,
     },
+    /// A namespace or a rule for single sign-on was written.
+    Put {
+        /// Whether it did not exist before.
+        created: bool,
+    },
 }
 
 /// Why a command had no effect.
@@ -352,4 +360,10 @@ pub enum Rejection {
     /// The idempotency key was used for a different request.
     #[error("this idempotency key was used for a different request: use a new key")]
     KeyReused,
+    /// There is no such namespace or rule. The text names it.
+    #[error("{0}")]
+    Missing(String),
+    /// The token's namespaces do not allow the command. The text depends only on the command and those namespaces.
+    #[error("{0}")]
+    Forbidden(String),
 }

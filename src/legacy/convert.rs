@@ -41,7 +41,7 @@ pub fn state(old: apply::State, manager: ManagerId) -> io::Result<Import> {
     }
     for it in old.tokens.into_values() {
         new.tokens
-            .push(carry!(it => Token { id, name, role, hash, expires_at, version; scope: None }));
+            .push(carry!(it => Token { id, name, role, hash, expires_at, version; scope: None, namespaces: Default::default(), logs: false, identity: None }));
     }
     for it in old.join_tokens.into_values() {
         new.join_tokens.push(carry!(it => JoinToken {

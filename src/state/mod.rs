@@ -48,7 +48,7 @@ use crate::{
     model::{
         Agent, AgentId, Authority, Blob, BlobId, Breaker, Bundle, BundleId, Checkpoint, ClusterSettings,
         Config, Container, ContainerId, EmergencyStop, EmergencyStopId, Engine, EngineId, Finding,
-        GatewaySettings, HostCertificate, HostName, ImageSettings, JoinToken, JoinTokenId, Liveness,
+        GatewaySettings, HostCertificate, HostName, ImageSettings, IssuerKeys, Namespace, NamespaceName, SsoRule, JoinToken, JoinTokenId, Liveness,
         ManagerId, ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId, Pool, PoolId,
         Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
@@ -165,6 +165,10 @@ pub struct State {
     /// The gateway's certificates from the ACME server.
     certificates: OrdMap<HostName, Arc<HostCertificate>>,
     backups: Arc<crate::model::BackupRecords>,
+    namespaces: OrdMap<NamespaceName, Arc<Namespace>>,
+    sso_rules: OrdMap<Name, Arc<SsoRule>>,
+    /// The keys of the issuers that rules name, by URL.
+    issuer_keys: OrdMap<String, Arc<IssuerKeys>>,
     index: Index,
     written: Written,
 }
@@ -219,6 +223,9 @@ const PARTS: &[Part] = &[
     part!(system_secrets, table "system-secrets", Cluster),
     part!(certificates, table "certificates", Cluster),
     part!(backups, value "backups", Cluster),
+    part!(namespaces, table "namespaces", Cluster),
+    part!(sso_rules, table "sso-rules", Cluster),
+    part!(issuer_keys, table "issuer-keys", Cluster),
 ];
 
 impl State {
@@ -307,6 +314,8 @@ impl State {
             Command::Pool(of) => self.compare(command, |state| state.decide_pool(of)),
             Command::Hub(of) => self.decide_hub(of),
             Command::Bundle(of) => self.compare(command, |state| state.decide_bundle(of)),
+            Command::Namespace(of) => self.compare(command, |state| state.decide_namespace(of)),
+            Command::Sso(of) => self.compare(command, |state| state.decide_sso(of)),
         }
     }
 
@@ -317,7 +326,7 @@ impl State {
         if decision.is_ok() {
             self.advance_moves();
         }
-        let cluster = matches!(command, Command::Cluster(_)) && decision.is_ok();
+        let cluster = (command.family() == ObjectKind::Cluster) && decision.is_ok();
         let changed = self.note_changes(&before, cluster);
         self.tell(&before, &changed, command);
         decision

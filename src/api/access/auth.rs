@@ -224,7 +224,7 @@ mod tests {
                 hash: shown.hash(),
                 expires_at,
                 version: 0,
-                scope: None,
+                scope: None, namespaces: Default::default(), logs: false, identity: None,
             };
             let mut state = State::default();
             let command = Command::Cluster(ClusterCommand::CreateToken(token));

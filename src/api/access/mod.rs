@@ -6,6 +6,8 @@ pub(super) mod authority;
 pub(super) mod browser;
 pub(super) mod credential;
 pub(super) mod join_tokens;
+pub(super) mod namespaces;
 pub(super) mod new_tokens;
+pub(super) mod sso;
 pub(super) mod token_cache;
 pub(super) mod tokens;

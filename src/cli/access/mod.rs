@@ -5,4 +5,6 @@ pub(super) mod authority;
 pub(super) mod dashboard;
 pub(super) mod join_token;
 pub(super) mod login;
+pub(super) mod namespace;
+pub(super) mod sso;
 pub(super) mod token;

@@ -74,6 +74,8 @@ impl Command {
                 ..
             }) if offset + stored.blob.bytes == *bytes => Some(about("bundles.upload", id, None)),
             Self::Bundle(_) => None,
+            Self::Namespace(of) => Some(of.operation()),
+            Self::Sso(of) => of.operation(),
         }
     }
 }

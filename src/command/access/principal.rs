@@ -1,10 +1,10 @@
 //! On whose behalf something is proposed.
 
-use std::{fmt, net::IpAddr};
+use std::{fmt, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ContainerId, JoinTokenId, Name, TokenId};
+use crate::model::{ContainerId, JoinTokenId, Name, Scope, SsoIdentity, TokenId};
 
 /// Who is behind a proposal, and from where. Names are those of the moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,12 +36,46 @@ pub enum Principal {
         /// Where it came from.
         from: IpAddr,
     },
+    /// The holder of an API token that is limited to namespaces, or that came from single sign-on.
+    Member(Box<Member>),
+}
+
+/// The holder of a token, with the limits that apply enforces even if the token has been revoked meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// The token's id.
+    pub id: TokenId,
+    /// The token's name.
+    pub name: Name,
+    /// The address of the client.
+    pub from: Option<IpAddr>,
+    /// The token's namespaces.
+    pub scope: Scope,
+    /// The person or job that signed in.
+    pub identity: Option<Arc<SsoIdentity>>,
 }
 
 impl Principal {
     /// Whether it is a client of the API, and no part of the cluster.
     pub fn is_client(&self) -> bool {
-        matches!(self, Self::Token { .. })
+        self.token().is_some()
+    }
+
+    /// The id of a client's token.
+    pub(crate) fn token(&self) -> Option<TokenId> {
+        match self {
+            Self::Token { id, .. } => Some(*id),
+            Self::Member(member) => Some(member.id),
+            _ => None,
+        }
+    }
+
+    /// The namespaces that it is limited to, or `None` if it is not limited.
+    pub(crate) fn scope(&self) -> Option<&Scope> {
+        match self {
+            Self::Member(member) if !member.scope.is_cluster() => Some(&member.scope),
+            _ => None,
+        }
     }
 }
 
@@ -84,6 +118,10 @@ impl fmt::Display for Principal {
             Self::Token { id, name, from } => {
                 write!(f, "token `{name}` ({id})")?;
                 from.map_or(Ok(()), |from| write!(f, " from {from}"))
+            }
+            Self::Member(member) => {
+                write!(f, "token `{}` ({})", member.name, member.id)?;
+                member.from.map_or(Ok(()), |from| write!(f, " from {from}"))
             }
             Self::Newcomer { token, from } => {
                 write!(f, "a new runner or manager with join token {token} from {from}")

@@ -117,7 +117,7 @@ fn bootstrap() -> ClusterCommand {
             hash: [0; 32],
             expires_at: None,
             version: 0,
-            scope: None,
+            scope: None, namespaces: Default::default(), logs: false, identity: None,
         },
         join: join_token(),
         next_manager: 4,

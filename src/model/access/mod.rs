@@ -1,5 +1,7 @@
-//! Credentials: API and join tokens, certificate authorities and pinned public keys.
+//! Access control: namespaces, API and join tokens, single sign-on, certificate authorities and pinned public keys.
 
 pub(super) mod authority;
+pub(super) mod namespace;
 pub(super) mod pin;
+pub(super) mod sso;
 pub(super) mod token;

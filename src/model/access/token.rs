@@ -1,10 +1,12 @@
 //! Tokens as they are kept: never the secret, only its hash.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    CallerScope, Labels, Name, NamePattern, Resources, Revision, Timestamp, encoding::named::named,
+    CallerScope, Labels, Name, NamePattern, Resources, Revision, Scope, SsoIdentity, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
 
@@ -56,9 +58,26 @@ pub struct Token {
     /// What a token with the role `caller` allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Box<CallerScope>>,
+    /// The namespaces that it is limited to.
+    #[serde(default, skip_serializing_if = "Scope::is_cluster")]
+    pub namespaces: Scope,
+    /// Whether a viewer may also read the logs of agents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
+    /// The person or job that got it through single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Arc<SsoIdentity>>,
 }
 
-named!(Token, omit & ["expires_at", "scope"]);
+named!(Token, omit & ["expires_at", "scope", "namespaces", "logs", "identity"]);
+
+impl Token {
+    /// Whether it uses a field of cluster version 3. An older manager would skip a restriction that it does not know.
+    pub(crate) fn needs_v3(&self) -> bool {
+        let has_keys = self.scope.as_ref().is_some_and(|scope| !scope.keys.is_empty());
+        has_keys || !self.namespaces.is_cluster() || self.logs || self.identity.is_some()
+    }
+}
 
 /// The kind of node that may join with a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]

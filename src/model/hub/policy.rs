@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use super::{Address, CLUSTER_TOKEN, Key, TopicPattern, as_text, shortened};
 use crate::model::{
     AgentSpec, Name, NamePattern, SpecError,
-    agents::spec_validation,
+    agents::spec_validation, name_prefix,
     encoding::{named::named, schema::text_schema},
 };
 
@@ -162,20 +162,15 @@ impl MailboxPolicy {
     }
 }
 
-/// A name up to its first `-` or `.`.
-fn prefix(name: &str) -> &str {
-    name.split_once(['-', '.']).map_or(name, |(prefix, _)| prefix)
-}
-
 impl AgentSpec {
     /// Whether it may send to an address. A reply needs no leave: only who got the request can send one.
     pub fn may_send(&self, to: &Address) -> bool {
         let is_its_own = match to {
             Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _) => {
-                prefix(name) == prefix(&self.name)
+                name_prefix(name) == name_prefix(&self.name)
             }
             Address::Topic(topic) => {
-                topic.root() == prefix(&self.name) || self.subscribe.iter().any(|one| one.matches(topic))
+                topic.root() == name_prefix(&self.name) || self.subscribe.iter().any(|one| one.matches(topic))
             }
             Address::Reply(_) => true,
             Address::Inbox(_) | Address::Container(_) | Address::All => false,
@@ -187,13 +182,13 @@ impl AgentSpec {
     /// Whether it may call an agent through the proxy.
     pub fn may_call(&self, agent: &Name) -> bool {
         let mut opened = self.allow.iter().flat_map(|allow| &allow.call);
-        prefix(agent) == prefix(&self.name) || opened.any(|pattern| pattern.matches(agent))
+        name_prefix(agent) == name_prefix(&self.name) || opened.any(|pattern| pattern.matches(agent))
     }
 
     /// Whether it may subscribe to these topics.
     pub fn may_read(&self, topics: &TopicPattern) -> bool {
         let opened = self.allow.iter().flat_map(|allow| &allow.read);
-        topics.root() == prefix(&self.name) && topics.root() != CLUSTER_TOKEN
+        topics.root() == name_prefix(&self.name) && topics.root() != CLUSTER_TOKEN
             || opened.chain(&self.subscribe).any(|one| one.covers(topics))
     }
 

@@ -414,7 +414,7 @@ fn bootstrap(ca: &Ca) -> ClusterCommand {
             hash: [0; 32],
             expires_at: None,
             version: 0,
-            scope: None,
+            scope: None, namespaces: Default::default(), logs: false, identity: None,
         },
         join: stored(&token, JoinRole::Runner, None, None),
         next_manager: 2,

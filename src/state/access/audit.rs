@@ -14,7 +14,7 @@ use smol_str::SmolStr;
 
 use crate::{
     command::{
-        AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal, Selection,
+        AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal, Selection, SsoCommand,
     },
     model::{Name, Revision, Role, Timestamp},
     state::{
@@ -66,7 +66,7 @@ impl Audit {
         let now = record.at;
         let kept = match command {
             // Operators may ask for some of it, and as often as they like.
-            Command::Cluster(_) | Command::Engine(_) | Command::Pool(_)
+            Command::Cluster(_) | Command::Engine(_) | Command::Pool(_) | Command::Namespace(_) | Command::Sso(SsoCommand::PutRule { .. } | SsoCommand::DeleteRule { .. })
                 if record.role != Some(Role::Operator) =>
             {
                 &mut self.cluster
@@ -118,9 +118,7 @@ impl State {
                 name: agent.map(|agent| agent.spec.name.clone()),
             });
         }
-        let Principal::Token { id, .. } = &proposal.by else {
-            return None;
-        };
+        let id = proposal.by.token()?;
         let operation = proposal.command.operation()?;
         let name = operation
             .name
@@ -143,7 +141,7 @@ impl State {
             revision: self.revision,
             at: self.now,
             by: proposal.by.clone(),
-            role: self.token(*id).map(|token| token.role),
+            role: self.token(id).map(|token| token.role),
             operation: operation.id.into(),
             object: object.map(SmolStr::from),
             name,
