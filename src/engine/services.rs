@@ -10,10 +10,10 @@ use bollard::{
         self, ContainerCreateBody, EndpointSettings, MountTypeEnum, MountVolumeOptions,
         MountVolumeOptionsDriverConfig, NetworkConnectRequest, NetworkCreateRequest, PortBinding,
     },
-    query_parameters::{DownloadFromContainerOptionsBuilder, UploadToContainerOptionsBuilder},
+    query_parameters::UploadToContainerOptionsBuilder,
 };
 use bytes::Bytes;
-use futures::{TryStreamExt, stream::BoxStream};
+use futures::stream::BoxStream;
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{
@@ -75,12 +75,19 @@ impl PoolEngine {
                 if one.read_only { "ro" } else { "rw" }
             )
         };
+        let mut labels = HashMap::new();
+        for one in spec.mounts.iter().filter(|one| one.seed.is_some()) {
+            let volume = project_volume(one, network)?;
+            if let Some(seeding) = self.begin_seeding(&volume).await? {
+                labels.insert(volume, seeding);
+            }
+        }
         let host = body.host_config.get_or_insert_default();
         host.binds = Some(paths.into_iter().map(bind).collect());
         host.mounts = Some(
             others
                 .into_iter()
-                .map(|one| mount(one, network))
+                .map(|one| mount(one, network, &labels))
                 .collect::<Result<_, _>>()?,
         );
         host.extra_hosts = Some(spec.extra_hosts.clone());
@@ -144,36 +151,22 @@ impl PoolEngine {
                 self.connect(name, network.as_str(), spec).await?;
             }
         }
-        for (seed, target) in spec
-            .mounts
-            .iter()
-            .filter_map(|one| Some((one.seed?, &one.target)))
-        {
-            let marker = format!("{target}/{}", Mount::SEEDED);
-            if !self.has_file(name, &marker).await? {
-                // Another container may be about to seed the volume, and then write to it.
-                let _turn = turn.lock().await;
-                if !self.has_file(name, &marker).await? {
-                    self.unpack(name, read(seed)).await?;
+        // A mount without a seed ends the seeding too, because its program is about to use the volume.
+        let mut volumes = Vec::from_iter(spec.mounts.iter().filter(|one| one.kind == MountKind::Volume));
+        volumes.sort_by_key(|one| one.seed.is_none());
+        for one in volumes {
+            let unpack = async {
+                match one.seed {
+                    Some(seed) => self.unpack(name, read(seed)).await,
+                    None => Ok(()),
                 }
-            }
+            };
+            let volume = project_volume(one, network)?;
+            self.finish_seeding(&volume, unpack, turn).await?;
         }
         match spec.files {
             Some(files) => self.unpack(name, read(files)).await,
             None => Ok(()),
-        }
-    }
-
-    async fn has_file(&self, container: &str, path: &str) -> Result<bool, CallError> {
-        let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
-        let mut archive = Box::pin(
-            self.connection
-                .docker
-                .download_from_container(container, Some(options)),
-        );
-        match changed(archive.try_next()).await {
-            Err(error) if error.is_not_found() => Ok(false),
-            found => found.map(|_| true),
         }
     }
 
@@ -260,12 +253,20 @@ fn port_bindings(spec: &ContainerSpec) -> models::PortMap {
     all
 }
 
-fn mount(mount: &Mount, network: Option<&str>) -> Result<models::Mount, PoolError> {
+/// The engine's name for a mount of kind `volume`.
+fn project_volume(mount: &Mount, network: Option<&str>) -> Result<String, PoolError> {
+    let prefix = network.ok_or_else(|| PoolError::Engine("the project has no engine yet".into()))?;
+    Ok(format!("{prefix}.{}", mount.source))
+}
+
+/// `labels` has the labels of new volumes, by their names on the engine.
+fn mount(
+    mount: &Mount,
+    network: Option<&str>,
+    labels: &HashMap<String, HashMap<String, String>>,
+) -> Result<models::Mount, PoolError> {
     let source = match mount.kind {
-        MountKind::Volume => {
-            let prefix = network.ok_or_else(|| PoolError::Engine("the project has no engine yet".into()))?;
-            Some(format!("{prefix}.{}", mount.source))
-        }
+        MountKind::Volume => Some(project_volume(mount, network)?),
         _ => Some(mount.source.clone()).filter(|source| !source.is_empty()),
     };
     let driver = MountVolumeOptionsDriverConfig {
@@ -274,6 +275,7 @@ fn mount(mount: &Mount, network: Option<&str>) -> Result<models::Mount, PoolErro
     };
     let options = MountVolumeOptions {
         no_copy: Some(mount.kind == MountKind::Empty || mount.seed.is_some()),
+        labels: source.as_ref().and_then(|name| labels.get(name)).cloned(),
         driver_config: (!mount.driver_opts.is_empty()).then_some(driver),
         ..Default::default()
     };

@@ -40,21 +40,6 @@ pub(super) fn pack(
     Ok((Archive { path, blob }, file))
 }
 
-/// As [`pack`], for the first content of a volume.
-pub(super) fn pack_seed(
-    request: &Request,
-    seed: &Copied,
-    mounts: &[Mount],
-) -> Result<(Archive, File), CliError> {
-    let marker = Copied {
-        target: format!("{}/{}", seed.target, Mount::SEEDED),
-        content: Content::Text(String::new()),
-        volume: None,
-        is_writable: false,
-    };
-    pack(request, &[seed.clone(), marker], mounts)
-}
-
 pub(super) fn write(request: &Request, files: &[Copied], mounts: &[Mount], out: &File) -> io::Result<()> {
     let mut packer = Overlay::new(BufWriter::new(out));
     let targets = files

@@ -108,7 +108,7 @@ fn pack(request: &Request, container: &mut ContainerSpec) -> Result<Vec<(Archive
     for seed in &request.seeds {
         let is_its = |one: &Mount| one.kind == MountKind::Volume && one.target == seed.target;
         if let Some(at) = container.mounts.iter().position(is_its) {
-            let packed = files::pack_seed(request, seed, &container.mounts)?;
+            let packed = files::pack(request, std::slice::from_ref(seed), &container.mounts)?;
             container.mounts[at].seed = Some(BundleId(packed.0.blob.id));
             archives.push(packed);
         }

@@ -31,8 +31,7 @@ pub struct Mount {
     /// Whether only one process may use it, which limits the agent to one replica.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exclusive: bool,
-    /// A tar archive that is unpacked at `/` unless `target` has the file `.quorate-seeded`, which should be the archive's last
-    /// entry. Needs the grant `image-user`.
+    /// A tar archive that is unpacked at `/` when the volume is new, before any program uses it. Needs the grant `image-user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<BundleId>,
 }
@@ -61,10 +60,6 @@ pub enum MountKind {
 }
 
 impl Mount {
-    /// The file that marks a volume which has received its [`Self::seed`].
-    #[cfg(feature = "program")]
-    pub(crate) const SEEDED: &str = ".quorate-seeded";
-
     /// The names of directories that conventionally hold packages, build output or temporary files.
     #[cfg(feature = "program")]
     pub(crate) const DISPOSABLE: &str = "node_modules .venv venv vendor __pycache__ .next .nuxt .svelte-kit .angular .cache build dist target tmp";

@@ -151,3 +151,33 @@ async fn a_program_can_save_its_data_when_docker_stops_its_container() {
     }
     fixture.prints(name, "has saved").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn a_volume_that_its_program_has_emptied_is_not_seeded_again() {
+    let (project, fixture) = Project::start().await;
+    let (stage, name) = (&fixture.stage, &project.name);
+    let image = format!("{name}:1");
+    docker(&["build", "--quiet", "--tag", &image, project.dir.to_str().unwrap()]).unwrap();
+    project.write("uploads/list", "shipped\n");
+    let apply = async |word: &str| {
+        let keys = format!("environment: [WORD={word}], x-quorate: {{update: {{settle_seconds: 1}}}}");
+        // A changed file replaces the container.
+        project.write("settings", word);
+        let mounts = "volumes: ['./uploads:/uploads', './settings:/settings:ro']";
+        project.write(
+            "compose.yaml",
+            &format!("services: {{web: {{image: '{image}', {keys}, {mounts}}}}}"),
+        );
+        stage.ok(&format!("apply -f {name}/compose.yaml --wait=2m")).await;
+    };
+    let exec = async |line: &str| stage.ok(&format!("agent exec {name}-web -- {line}")).await;
+    apply("one").await;
+    assert_eq!(exec("cat /uploads/list").await, "shipped\n");
+    exec("find /uploads -mindepth 1 -delete").await;
+    apply("two").await;
+    assert_eq!(exec("cat /settings").await, "two");
+    assert_eq!(exec("ls -A /uploads").await, "");
+    let volumes = docker(&["volume", "ls", "--quiet", "--filter", &format!("name={name}")]).unwrap();
+    assert!(!volumes.contains("quorate-seeding."), "{volumes}");
+}
