@@ -36,7 +36,7 @@ use tokio::time::Instant;
 
 pub use self::adoption::adopt;
 pub use self::deprecated::*;
-pub(crate) use self::images::ImageFile;
+pub(crate) use self::images::{ImageFile, UnusedUploads};
 pub use self::{
     adoption::{
         program::{Program, ProgramError},

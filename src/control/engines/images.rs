@@ -1,6 +1,11 @@
 //! Supplies the files of uploaded images to pools, and removes the images that this cluster has brought and no longer uses.
 
-use std::{collections::BTreeSet, fmt, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, io,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{future::join_all, stream::BoxStream};
@@ -11,8 +16,8 @@ use tokio::{
 
 use crate::{
     control::StateHandle,
-    engine::{EngineAccess, ImageFile, PoolEngine, PoolError},
-    model::{Blob, BlobId, BundleId, Engine, EngineState, Pool, PoolId, sha256_of},
+    engine::{EngineAccess, ImageFile, PoolEngine, PoolError, UnusedUploads},
+    model::{Blob, BlobId, BundleId, Engine, EngineId, EngineState, Pool, PoolId, sha256_of},
     state::State,
 };
 
@@ -68,18 +73,32 @@ pub(in crate::control) async fn run<R: StateHandle>(replica: R, access: EngineAc
         state.pools().map(|pool| (pool.id, pool.digest.clone())).collect()
     };
     let (mut before, mut swept) = (pinned(&replica.state()), Instant::now());
+    let mut kept = BTreeMap::<EngineId, UnusedUploads>::new();
     loop {
         sleep(PERIOD).await;
         let now = pinned(&replica.state());
-        let is_released = before.difference(&now).any(|(_, digest)| digest.is_some());
+        let released = Vec::from_iter(before.difference(&now).filter_map(|(_, digest)| digest.clone()));
         before = now;
-        if !is_released && swept.elapsed() < SWEEP {
+        if released.is_empty() && swept.elapsed() < SWEEP {
             continue;
         }
         swept = Instant::now();
+        for digest in released.iter().filter_map(|digest| digest_in(digest)) {
+            kept.values_mut().for_each(|uploads| uploads.forget(digest));
+        }
         let mut engines: Vec<_> = replica.state().engines().cloned().collect();
         engines.retain(|engine| engine.state == EngineState::Connected);
-        let results = join_all(engines.iter().map(|engine| sweep(&replica, &access, engine))).await;
+        let mut uploads = Vec::from_iter(
+            engines
+                .iter()
+                .map(|engine| kept.remove(&engine.id).unwrap_or_default()),
+        );
+        let mut sweeps = Vec::new();
+        for (engine, uploads) in engines.iter().zip(&mut uploads) {
+            sweeps.push(sweep(&replica, &access, engine, uploads));
+        }
+        let results = join_all(sweeps).await;
+        kept = engines.iter().map(|engine| engine.id).zip(uploads).collect();
         for (engine, result) in engines.iter().zip(results) {
             if let Err(error) = result {
                 tracing::warn!(engine = %engine.name, %error, "cannot remove unused images yet");
@@ -89,7 +108,12 @@ pub(in crate::control) async fn run<R: StateHandle>(replica: R, access: EngineAc
 }
 
 /// A deploy may need an image again just as it is removed. Its pool then brings it again.
-async fn sweep<R: StateHandle>(replica: &R, access: &EngineAccess, engine: &Engine) -> Result<(), PoolError> {
+async fn sweep<R: StateHandle>(
+    replica: &R,
+    access: &EngineAccess,
+    engine: &Engine,
+    kept: &mut UnusedUploads,
+) -> Result<(), PoolError> {
     let cluster = replica.state().cluster_id().unwrap_or_default().to_owned();
     let engine = PoolEngine::open(&access.to(engine)).await?.for_cluster(&cluster);
     let marks = engine.marks().await?;
@@ -100,10 +124,7 @@ async fn sweep<R: StateHandle>(replica: &R, access: &EngineAccess, engine: &Engi
     let Ok(used) = spawn_blocking(move || used_digests(&state)).await else {
         return Ok(());
     };
-    for mark in marks.iter().filter(|mark| !used.contains(&mark.digest)) {
-        engine.remove_mark(mark).await?;
-    }
-    Ok(())
+    engine.remove_unused(marks, &used, kept, Instant::now()).await
 }
 
 /// The images of all pools and all retained generations, so that a rollback does not depend on the registry.

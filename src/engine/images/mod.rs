@@ -8,11 +8,12 @@ mod load;
 mod pull;
 #[cfg(test)]
 mod tests;
+mod unused;
 
 use bollard::query_parameters::RemoveImageOptionsBuilder;
 
-pub(crate) use self::load::ImageFile;
 pub use self::pull::PullFailure;
+pub(crate) use self::{load::ImageFile, unused::UnusedUploads};
 use super::pools::{PoolEngine, PoolError, changed};
 use crate::model::BlobId;
 
@@ -25,7 +26,7 @@ pub(crate) struct Mark {
     /// The repository and the tag.
     reference: String,
     cluster: String,
-    pub digest: BlobId,
+    digest: BlobId,
 }
 
 impl Mark {
@@ -71,7 +72,7 @@ impl PoolEngine {
     }
 
     /// Removes a mark, and with it an image that has no other tag. The engine refuses while a container uses that image.
-    pub(crate) async fn remove_mark(&self, mark: &Mark) -> Result<(), PoolError> {
+    async fn remove_mark(&self, mark: &Mark) -> Result<(), PoolError> {
         // The parents of an image that was also built on this engine are its builder's cache.
         let options = RemoveImageOptionsBuilder::new().noprune(true).build();
         let docker = &self.connection.docker;

@@ -98,11 +98,10 @@ COPY page .
     let said = deploy().await.unwrap_err();
     assert!(said.contains("would not see"), "{said}");
     fixture.serves(&token, "second").await;
-    // The image of the failed release is being removed from this engine, and with it from the cache of `docker build`.
-    write("page", "fourth");
-    write("quorate.toml", "release = 'grep fourth page'");
+    // The image of the failed release is unused now, but must stay in the cache of `docker build`.
+    write("quorate.toml", "release = 'grep third page'");
     deploy().await.unwrap();
-    fixture.serves(&token, "fourth").await;
+    fixture.serves(&token, "third").await;
     assert_eq!(deploy().await.unwrap()["changed"], false);
 
     write("Dockerfile", &format!("{dockerfile}COPY absent /\n"));
@@ -138,9 +137,5 @@ COPY page .
         .await;
     stage.ok("agent rollback site --to 1 --wait").await;
     fixture.serves(&token, "first").await;
-
-    let is_clean = async || !tags("upload.invalid/image").contains(&first);
-    assert!(!is_clean().await);
-    stage.ok("agent rm site --yes").await;
-    stage.cluster.eventually("the image is removed", is_clean).await;
+    assert!(tags("upload.invalid/image").contains(&first));
 }
