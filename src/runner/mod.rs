@@ -419,7 +419,7 @@ impl Runner {
                 .unwrap_or_default();
             self.facilities.clone().sweep(container, spared).await;
             self.swept = Some(container);
-            let offer = spawn_boxed(streams::engine::offer(self.facilities.clone()));
+            let offer = spawn_boxed(streams::engine::offer(self.facilities.clone(), self.dir.clone()));
             self.engine_offer.replace(AbortOnDropHandle::new(offer));
         }
     }

@@ -36,3 +36,14 @@ fn an_interrupted_setup_or_join_is_finished_by_repeating_it() {
 fn setup_restores_on_a_machine_of_the_same_name_after_an_interruption() {
     run("test_commands.Commands.test_a_restore_on_a_machine_of_the_same_name_survives_interruptions");
 }
+
+#[test]
+fn join_waits_for_its_engine_and_reports_a_suffix() {
+    run("test_commands.Commands.test_join_waits_for_its_engine_and_reports_a_suffix");
+}
+
+#[test]
+#[ignore = "make test-faults: takes long"]
+fn join_fails_if_the_managers_cannot_use_its_engine() {
+    run("test_commands.Commands.test_join_fails_if_the_managers_cannot_use_its_engine");
+}

@@ -4,10 +4,13 @@ import json
 import os
 import shutil
 import signal
+import socketserver
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 PROGRAM = os.environ["QUORATE_PROGRAM"]
@@ -33,6 +36,7 @@ class Machine:
         self.env = {key: value for key, value in os.environ.items() if not key.startswith(("QUORATE_", "XDG_"))}
         self.env["HOME"] = str(self.dir / "home")
         self.process = None
+        self.docker = ["--no-docker"]
 
     def run(self, *args, code=0, stdin=""):
         """Returns the standard output of a command, or its error output if it is expected to fail."""
@@ -51,7 +55,7 @@ class Machine:
             token = self.dir.parent / f"{self.name}.token"
             token.write_text(args[-1] + "\r\n")
             args = (*args[:-1], "--token-file", str(token))
-        line = [*args, "--name", self.name, "--foreground", "--prefix", str(self.dir), "--no-docker", "--timeout", "60s"]
+        line = [*args, "--name", self.name, "--foreground", "--prefix", str(self.dir), *self.docker, "--timeout", "60s"]
         if args[0] == "setup":
             line += ["--set", "gateway.listen=127.0.0.1:0"]
         if args[0] == "setup" or "--manager" in args:
@@ -102,6 +106,22 @@ def is_alive(pid):
         return False
 
 
+class EmptyEngine(BaseHTTPRequestHandler):
+    """Responds as a Docker Engine without containers, with the status of its server."""
+
+    def do_GET(self):
+        path = self.path.partition("?")[0].rpartition("/")[2]
+        self.send_response(self.server.status)
+        self.end_headers()
+        if path == "events":
+            self.server.stopped.wait()
+        else:
+            self.wfile.write({"version": b'{"ApiVersion":"1.41"}', "info": b'{"ID":"empty"}'}.get(path, b"[]"))
+
+    def log_message(self, *args):
+        pass
+
+
 class MachinesTest(unittest.TestCase):
     def setUp(self):
         self.root = Path(tempfile.mkdtemp(prefix="quorate-setup-"))
@@ -112,6 +132,15 @@ class MachinesTest(unittest.TestCase):
     def machine(self, name):
         self.machines.append(Machine(self.root, name, FIRST_PORT + 3 * len(self.machines)))
         return self.machines[-1]
+
+    def give_engine(self, machine, status):
+        socket = str(machine.dir / "docker.sock")
+        server = socketserver.ThreadingUnixStreamServer(socket, EmptyEngine)
+        server.status, server.stopped, server.daemon_threads = status, threading.Event(), True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        for cleanup in (server.server_close, server.shutdown, server.stopped.set):
+            self.addCleanup(cleanup)
+        machine.docker = ["--docker-socket", socket]
 
     def remove_machines(self):
         for machine in self.machines:

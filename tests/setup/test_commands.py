@@ -106,6 +106,24 @@ class Commands(MachinesTest):
         self.assertIn("set up by hand", other.run(*other.command("setup"), code=1))
         self.assertEqual(other.files(), before)
 
+    def test_join_waits_for_its_engine_and_reports_a_suffix(self):
+        m1, twin = map(self.machine, ["m1", "twin"])
+        token = m1.start("setup")["worker"]["token"]
+        twin.name = "m1"
+        self.give_engine(twin, 200)
+        joined = twin.start("join", token)
+        [engine] = m1.json("engine", "ls")["items"]
+        self.assertEqual(engine["state"], "connected")
+        self.assertRegex(joined["runner"], "^m1-")
+        self.assertEqual(engine["name"], joined["runner"])
+        self.assertIn(f"`{joined['runner']}`, because `m1` was taken", twin.log())
+
+    def test_join_fails_if_the_managers_cannot_use_its_engine(self):
+        m1, w1 = map(self.machine, ["m1", "w1"])
+        token = m1.start("setup")["worker"]["token"]
+        self.give_engine(w1, 500)
+        self.assertIn("its Docker Engine is not connected", w1.run(*w1.command("join", token), code=1))
+
     def test_an_interrupted_command_is_finished_by_repeating_it(self):
         m1, m2 = map(self.machine, ["m1", "m2"])
         for line in ["starting the manager", "logged in as an admin", "starting the runner"]:

@@ -19,8 +19,8 @@ use crate::{
         SleepCommand, Writer,
     },
     model::{
-        Blob, CallResponse, EngineId, MAX_CALL_ANSWER_BYTES, PlacementId, ProcessActivity, ReplicaId,
-        Revision, RunnerCall, error_chain, text::sanitize,
+        Blob, CallResponse, EngineId, EngineState, EngineUrl, MAX_CALL_ANSWER_BYTES, PlacementId,
+        ProcessActivity, ReplicaId, Revision, RunnerCall, error_chain, text::sanitize,
     },
     plan,
     session::{Core, access::proposer::RunnerProposer},
@@ -140,7 +140,9 @@ async fn record_activity(
 
 /// A runner without the permission is rejected here already, so that it writes nothing to the log.
 async fn add_engine(core: &Core, author: &RunnerProposer, stream: &mut Stream) -> CallResult {
-    let url = read_argument(stream, MAX_CALL_ANSWER_BYTES).await?;
+    let Some(url) = read_argument::<Option<EngineUrl>>(stream, MAX_CALL_ANSWER_BYTES).await? else {
+        return report_membership(core, author, stream).await;
+    };
     let (id, runner, boot) = (EngineId(rand::random()), author.container, author.boot);
     core.consensus
         .objects()
@@ -159,6 +161,22 @@ async fn add_engine(core: &Core, author: &RunnerProposer, stream: &mut Stream) -
         .result
         .map_err(refused)?;
     Err(CallResponse::Recorded)
+}
+
+/// Answers an empty offer. A second frame has the runner's name, and why its engine cannot be used, if it cannot.
+async fn report_membership(core: &Core, author: &RunnerProposer, stream: &mut Stream) -> CallResult {
+    let state = core.consensus.read().await.map_err(failed)?;
+    let name = state.container(author.container).map(|own| own.name.to_string());
+    let name = name.ok_or_else(|| CallResponse::Fenced("this runner was removed".into()))?;
+    let problem = match state.engine_of_worker(author.container) {
+        Some(engine) if engine.state == EngineState::Connected => None,
+        Some(engine) => Some(format!("is not connected: {}", sanitize(&engine.reason, 400))),
+        None => Some("was not added".to_owned()),
+    };
+    say(stream, &CallResponse::Recorded).await?;
+    wire::write_frame(stream, &(name, problem), MAX_CALL_ANSWER_BYTES)
+        .await
+        .map_err(failed)
 }
 
 /// Fails without a quorum, because no replica can move then.

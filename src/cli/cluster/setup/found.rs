@@ -25,15 +25,14 @@ use crate::{
         CliError, Global,
         access::login,
         connection::connect::Target,
-        output::{Format, Output, all_pages, print_on},
+        output::{Format, Output, print_on},
     },
-    client::{Client, Page},
+    client::Client,
     config::Address,
-    model::EngineState,
     security::{ADMIN_TOKEN_FILE, backup, files},
 };
 
-/// How long the gateway and the engine may take to come up.
+/// How long the gateway may take to come up.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RECIPIENTS: &str = "backups.recipients";
@@ -115,9 +114,9 @@ async fn check_gateway(settings: &BTreeMap<String, String>) -> Result<(), CliErr
     Ok(())
 }
 
-/// Why the gateway or this machine's engine is not in service yet, if it is not.
+/// Why this machine's gateway is not in service yet, if it is not.
 async fn obstacle(client: &Client, plan: &Plan) -> Result<Option<String>, CliError> {
-    let (manager, container) = (plan.host.manager_id()?, plan.host.container_id()?);
+    let manager = plan.host.manager_id()?;
     let gateway = client.gateway().await?;
     if let Some(own) = gateway.problems.iter().find(|one| one.manager == manager) {
         return Ok(Some(format!("the gateway has a problem: {}", own.problem)));
@@ -126,19 +125,7 @@ async fn obstacle(client: &Client, plan: &Plan) -> Result<Option<String>, CliErr
     if is_wanted && !gateway.listeners.iter().any(|one| one.manager == manager) {
         return Ok(Some("the gateway does not listen".into()));
     }
-    let engines = all_pages(Page::default(), async |page: &Page| client.engines(page).await).await?;
-    Ok(
-        match engines
-            .items
-            .iter()
-            .find(|engine| engine.runner == Some(container))
-        {
-            _ if plan.docker.is_none() => None,
-            Some(engine) if engine.state == EngineState::Connected => None,
-            Some(engine) => Some(format!("the Docker Engine is not connected: {}", engine.reason)),
-            None => Some("the Docker Engine was not added; the runner's log gives the cause".into()),
-        },
-    )
+    Ok(None)
 }
 
 async fn confirm(client: &Client, plan: &Plan) -> Result<(), CliError> {

@@ -170,14 +170,17 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
         plan.start_manager(manager_token).await?;
         manager = Some(plan.host.manager_id()?);
     }
-    plan.start_runner(&sessions, runner_token, manager).await?;
+    let runner = plan.start_runner(&sessions, runner_token, manager).await?;
     let name = &plan.name;
     let sentence = match manager {
         Some(id) => format!(
-            "machine {name} is in the cluster as manager {id}, and runs agents; `quorate cluster status` shows when it votes"
+            "machine {runner} is in the cluster as manager {id}, and runs agents; `quorate cluster status` shows when it votes"
         ),
-        None => format!("machine {name} is in the cluster as a worker"),
+        None => format!("machine {runner} is in the cluster as a worker"),
     };
-    output.print_result(&sentence, &json!({"machine": name, "manager": manager}))?;
+    output.print_result(
+        &sentence,
+        &json!({"machine": name, "runner": runner, "manager": manager}),
+    )?;
     plan.services.supervise(&plan.host).await
 }

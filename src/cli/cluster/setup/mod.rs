@@ -11,6 +11,7 @@ mod host;
 pub(in crate::cli) mod invite;
 pub(in crate::cli) mod join;
 pub(in crate::cli) mod leave;
+mod membership;
 mod plan;
 mod removal;
 mod restore;

@@ -11,6 +11,7 @@ use toml::{Table, Value};
 use super::{
     MachineOptions, checks,
     host::{self, Host, Service, get, put},
+    membership::Inquiry,
     services::Services,
     step,
 };
@@ -291,17 +292,18 @@ impl Plan {
         self.host.write_config(Service::Runner, &self.runner).map(drop)
     }
 
-    /// Starts the runner, and waits until it has a session.
+    /// Starts the runner, and waits until it has a session and its engine is connected. Returns its name in the cluster.
     pub async fn start_runner(
         &mut self,
         sessions: &[String],
         token: &JoinToken,
         manager: Option<ManagerId>,
-    ) -> Result<(), CliError> {
+    ) -> Result<String, CliError> {
         self.configure_runner(sessions, manager)?;
         let dir = self.host.data_dir(Service::Runner)?;
         host::make_parents(&dir)?;
         files::make_dir(&dir).map_err(|error| host::file_error("create", &dir, &error))?;
+        let inquiry = Inquiry::new(&dir)?;
         let file = dir.join("join.token");
         host::write(&file, &token.to_string(), Access::Secret)?;
         step(&match &self.docker {
@@ -324,7 +326,15 @@ impl Plan {
             self.services.disable(Service::Runner).await?;
             host::remove(&file)?;
         }
-        started
+        started?;
+        let name = inquiry.runner_name().await?;
+        if name != self.name {
+            step(&format!(
+                "warning: the cluster calls this machine's runner `{name}`, because `{}` was taken or the runner had joined under another name",
+                self.name
+            ));
+        }
+        Ok(name)
     }
 }
 
