@@ -47,3 +47,8 @@ fn join_waits_for_its_engine_and_reports_a_suffix() {
 fn join_fails_if_the_managers_cannot_use_its_engine() {
     run("test_commands.Commands.test_join_fails_if_the_managers_cannot_use_its_engine");
 }
+
+#[test]
+fn a_worker_whose_ca_is_newer_than_the_backup_is_told_how_to_join() {
+    run("test_commands.Commands.test_a_worker_whose_ca_is_newer_than_the_backup_is_told_how_to_join");
+}

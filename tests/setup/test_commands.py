@@ -1,5 +1,6 @@
 """`setup`, `join`, `login`, `invite` and `leave`, with real managers and runners in the foreground."""
 
+import shutil
 import socket
 import time
 
@@ -123,6 +124,23 @@ class Commands(MachinesTest):
         token = m1.start("setup")["worker"]["token"]
         self.give_engine(w1, 500)
         self.assertIn("its Docker Engine is not connected", w1.run(*w1.command("join", token), code=1))
+
+    def test_a_worker_whose_ca_is_newer_than_the_backup_is_told_how_to_join(self):
+        old, new, w1 = map(self.machine, ["m1", "new", "w1"])
+        key, backups = self.root / "backup.key", self.root / "backups"
+        key.write_text(old.start("setup")["backup_key"])
+        old.run("backup", "now")
+        shutil.copytree(old.dir / "var/lib/quorate/manager-backups", backups, ignore=shutil.ignore_patterns("*.partial"))
+        old.run("cluster", "ca", "rotate", "--timeout", "60s")
+        until("the CA is replaced", lambda: not old.json("cluster", "status")["ca"].get("replacing"))
+        w1.start("join", old.json("invite", "worker")["token"])
+        w1.kill()
+        old.kill()
+
+        token = new.start("setup", "--restore", str(backups), "--identity", str(key))["worker"]["token"]
+        self.assertIn("after a restore, run `sudo quorate leave --local`", w1.run(*w1.command("join", token), code=1))
+        w1.run("leave", "--local", "--prefix", str(w1.dir))
+        self.assertEqual(w1.start("join", token)["runner"], "w1")
 
     def test_an_interrupted_command_is_finished_by_repeating_it(self):
         m1, m2 = map(self.machine, ["m1", "m2"])

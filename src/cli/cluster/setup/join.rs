@@ -65,14 +65,20 @@ async fn check_membership(plan: &Plan, invitation: &Invitation, role: MachineRol
         (false, false) => return Ok(false),
     };
     let dir = host.data_dir(service)?;
-    let refuse = |why: &str| {
+    let refuse_with = |why: &str, next: &str| {
         Err(CliError::local(
             format!(
                 "this machine {why}, with its data in {}; nothing was changed",
                 dir.display()
             ),
-            "take it out of that cluster first with `quorate leave`, which keeps the data",
+            next,
         ))
+    };
+    let refuse = |why: &str| {
+        refuse_with(
+            why,
+            "take it out of that cluster first with `quorate leave`, which keeps the data",
+        )
     };
     let Some(record) = record else {
         return refuse("was set up by hand");
@@ -83,7 +89,12 @@ async fn check_membership(plan: &Plan, invitation: &Invitation, role: MachineRol
     };
     match record.role {
         MachineRole::Founder => refuse("has created a cluster with `quorate setup`"),
-        _ if !is_same_cluster => refuse("belongs to another cluster"),
+        // The certificates cannot tell these two apart, and joining another cluster would stop this machine's agents.
+        _ if !is_same_cluster => refuse_with(
+            "belongs to another cluster, or has a CA that is newer than the backup from which the token's cluster was restored",
+            "after a restore, run `sudo quorate leave --local`, and then this command again; otherwise, first take the machine \
+             out of its cluster with `quorate leave`; both keep its data",
+        ),
         MachineRole::Worker if role != record.role => refuse("is already a worker"),
         MachineRole::Manager if role != record.role => refuse("is already a manager"),
         _ => Ok(true),
