@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::{
     api::App,
     engine::{PoolEngine, RegistryLogin},
-    http::{Problem, params::Params},
+    http::{Code, Problem, params::Params},
     model::{Agent, AgentSpec, Engine, EngineState, SpecError, UPLOAD_REGISTRY, registry_of},
     state::State,
 };
@@ -34,6 +34,7 @@ pub(super) async fn with_digest(app: &App, spec: Arc<AgentSpec>) -> Result<Arc<A
     let state = Box::pin(app.view(&Params::default())).await?.state;
     let known = state.find_agent(spec.name.as_str());
     let same = known.filter(|agent| agent.spec.image == spec.image);
+    let names_digest = given.is_some();
     if registry_of(&image) == UPLOAD_REGISTRY {
         let upload = upload.or_else(|| same?.spec.image_upload.clone());
         let upload = upload.filter(|_| spec.names_upload()).ok_or(SpecError::Rule(
@@ -52,6 +53,14 @@ pub(super) async fn with_digest(app: &App, spec: Arc<AgentSpec>) -> Result<Arc<A
         // Without an answer, the pool resolves the tag of a new image, and reports why it cannot.
         let found = found.ok().flatten();
         if found.is_none() && previous.is_some() {
+            // The caller expects another image, usually because its dry run has just found one.
+            if names_digest {
+                let why = format!(
+                    "cannot verify the new `image_digest`, because no engine could look up the tag `{image}`; nothing was changed: \
+                     check the engines and the registry, and try again"
+                );
+                return Err(Problem::new(Code::Busy, why));
+            }
             tracing::warn!(agent = %spec.name, image, "no engine resolved the tag, so the agent keeps its digest");
         }
         let digest = found.or(previous);

@@ -80,7 +80,8 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
         (status = 409, description = "`busy`: the agent is being deleted, the spec has a different name, a bundle is not \
-            uploaded, or the image or `expose` is not allowed; `quota_exceeded`: a cluster-wide limit would be exceeded"),
+            uploaded, the image or `expose` is not allowed, or a new `image_digest` cannot be verified; \
+            `quota_exceeded`: a cluster-wide limit would be exceeded"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]

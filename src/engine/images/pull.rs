@@ -159,6 +159,7 @@ impl PoolEngine {
     }
 
     /// The digest that a tag has now, as `sha256:HEX`. It pulls nothing. `previous` is the digest of the agent's last deploy.
+    /// The result is `None` if the engine cannot tell.
     ///
     /// An image that was built on the engine takes precedence over the registry, as it does for `docker run`.
     pub(crate) async fn resolve(
@@ -188,7 +189,7 @@ impl PoolEngine {
                 .await?;
             let is_marked = |tags: Vec<String>| tags.iter().any(|tag| Mark::parse(tag).is_some());
             if found.is_none_or(|(_, found)| found.repo_tags.is_some_and(is_marked)) {
-                return Ok(Some(previous.to_owned()));
+                return Ok(None);
             }
         }
         Ok(Some(local.to_owned()))

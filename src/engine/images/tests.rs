@@ -86,7 +86,7 @@ async fn a_local_build_wins_over_the_registry_and_the_registry_over_an_earlier_p
         (vec![pulled, registry], Some(4), Some(3)),
         (vec![pulled], None, Some(2)),
         // An outage of the registry must not bring back an older image.
-        (vec![pulled, brought], Some(4), Some(4)),
+        (vec![pulled, brought], Some(4), None),
         // The containerd image store gives a rebuilt local tag a digest too.
         (vec![pulled, untagged], Some(4), Some(2)),
         (vec![], None, None),

@@ -92,7 +92,7 @@ async fn a_private_registry_gets_its_login_and_its_images_are_removed_again() {
         .arg("serve")
         .arg(dir.join("registry.yml"))
         .kill_on_drop(true);
-    let _registry = registry
+    let mut registry = registry
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -132,6 +132,11 @@ async fn a_private_registry_gets_its_login_and_its_images_are_removed_again() {
     assert!(apply().await.contains("updated"));
     fixture.prints("web", "second").await;
     assert!(apply().await.contains("unchanged"));
+
+    // Without the registry, a deploy must not look as if it had the newest image.
+    registry.kill().await.unwrap();
+    let update = format!("agent update web --set image_digest=sha256:{}", "0".repeat(64));
+    stage.fails(&update, 4, "cannot verify").await;
 
     assert!(tags(&repository).contains(":quorate-"));
     stage.ok("agent rm web --yes").await;
