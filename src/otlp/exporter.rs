@@ -17,7 +17,7 @@ use rustls::{
 use tokio::time::sleep;
 
 use super::{
-    Batch,
+    Batch, ExportStatus,
     proto::{ErrorResponse, ExportResponse},
 };
 use crate::{
@@ -108,11 +108,13 @@ impl Exporter {
         Attempt { report, retry_in }
     }
 
-    /// Repeats a request until it is accepted or rejected for good, and updates this manager's metrics.
+    /// Repeats a request until it is accepted or rejected for good, and updates this manager's metrics and health.
     pub async fn deliver(&mut self, batch: Batch) {
+        // It ends with this call, which is cancelled if this manager stops leading.
+        let status = ExportStatus::default();
         loop {
             let Attempt { report, retry_in } = self.send(batch.clone()).await;
-            super::count(self.signal, &report);
+            status.record(self.signal, &report);
             let Some(pause) = retry_in else { return };
             sleep(pause).await;
         }

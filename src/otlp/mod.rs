@@ -10,6 +10,7 @@ mod batch;
 mod exporter;
 mod proto;
 mod queue;
+mod status;
 
 use metrics::counter;
 
@@ -18,6 +19,7 @@ pub(crate) use self::{
     exporter::Exporter,
     proto::{AnyValue, KeyValue, LogRecord, Resource, Severity, Span, SpanStatus},
     queue::Queue,
+    status::{ExportStatus, problems},
 };
 use crate::{
     model::{ExportReport, TelemetrySignal},
@@ -50,4 +52,5 @@ pub(crate) fn count(signal: TelemetrySignal, report: &ExportReport) {
 /// Counts records that were discarded before they could be sent.
 pub(crate) fn count_lost(signal: TelemetrySignal, lost: u64) {
     counter!(EXPORT_LOST, "signal" => name_of(signal)).increment(lost);
+    status::note_loss(signal);
 }

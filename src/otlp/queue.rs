@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Batch, Exporter, Records, Resource};
+use super::{Batch, ExportStatus, Exporter, Records, Resource};
 use crate::model::{Collector, TelemetrySignal};
 
 /// A batch ends with the record that reaches this size.
@@ -88,7 +88,7 @@ impl Queue {
             *self.unsent() = Unsent::default();
             return;
         };
-        let mut exporter = Exporter::new(collector, self.signal);
+        let (mut exporter, status) = (Exporter::new(collector, self.signal), ExportStatus::default());
         loop {
             if self.unsent().waiting.len() < 2 {
                 let full = timeout(LINGER, self.has_full_batch.notified());
@@ -101,7 +101,7 @@ impl Queue {
                 continue;
             };
             let attempt = exporter.send(batch).await;
-            super::count(self.signal, &attempt.report);
+            status.record(self.signal, &attempt.report);
             match attempt.retry_in {
                 None => self.unsent().sending = None,
                 Some(_) if end.is_cancelled() => return,

@@ -11,29 +11,39 @@ use crate::{
         session::{FromManager, TELEMETRY_VERSION},
         text::sanitize,
     },
-    otlp,
+    otlp::ExportStatus,
     telemetry::OUTPUT_DROPPED,
 };
 
-/// The settings that a session's runner has. It begins with the default ones.
+/// The settings that a session's runner has, and the status of its export. It begins with the default settings.
 #[derive(Debug, Default)]
-pub(super) struct SentTelemetry(Arc<RunnerTelemetry>);
+pub(super) struct SentTelemetry {
+    settings: Arc<RunnerTelemetry>,
+    status: ExportStatus,
+}
 
 impl SentTelemetry {
     /// The frame to send if the settings have changed. A runner that is too old gets none.
     pub fn next(&mut self, core: &Core, version: u16) -> Option<FromManager> {
         let latest = core.telemetry.borrow().clone();
-        let has_changed = std::mem::replace(&mut self.0, latest) != self.0;
-        (has_changed && version >= TELEMETRY_VERSION).then(|| FromManager::Telemetry(self.0.clone()))
+        if std::mem::replace(&mut self.settings, latest) == self.settings {
+            return None;
+        }
+        self.status = ExportStatus::default();
+        (version >= TELEMETRY_VERSION).then(|| FromManager::Telemetry(self.settings.clone()))
     }
-}
 
-/// Runners serve no metrics, so their managers count for them.
-pub(super) fn count_exported(container: ContainerId, report: &ExportReport) {
-    otlp::count(TelemetrySignal::Output, report);
-    if let Some(error) = &report.error {
-        let reason = sanitize(error, 300);
-        tracing::warn!(%container, %reason, "a runner cannot export its agents' output");
+    /// Runners serve no metrics, so their managers count for them.
+    pub fn count_exported(&mut self, container: ContainerId, report: &ExportReport) {
+        self.status.record(TelemetrySignal::Output, report);
+        // The report was sent before the runner learned that the export is off.
+        if self.settings.output.is_none() {
+            self.status = ExportStatus::default();
+        }
+        if let Some(error) = &report.error {
+            let reason = sanitize(error, 300);
+            tracing::warn!(%container, %reason, "a runner cannot export its agents' output");
+        }
     }
 }
 

@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import re
+import socket
 import ssl
 import urllib.request
 
@@ -189,6 +190,22 @@ class Settings(ActionTest):
         row_with(page, "rack=7").get_by_role("button", name="Revoke").click()
         self.submit(page, "Revoke", f"quorate cluster join-token revoke {token['id']}")
         self.assertEqual(created(), [])
+
+    def test_a_failing_export_needs_attention(self) -> None:
+        # It does not listen, so it refuses connections.
+        collector = socket.socket()
+        self.addCleanup(collector.close)
+        collector.bind(("127.0.0.1", 0))
+        self.cluster.cli("cluster", "settings", f"telemetry.endpoint=http://127.0.0.1:{collector.getsockname()[1]}")
+        self.addCleanup(self.cluster.cli, "cluster", "settings", "--unset=telemetry.endpoint")
+        self.cluster.create_token("audited", "viewer")
+
+        def checks() -> list[str]:
+            return [one["name"] for one in self.client.api("GET", "cluster/health")["checks"]]
+
+        until("health has the warning", lambda: "telemetry" in checks())
+        page = self.open("/?problems=all")
+        expect(page.locator("ul.attention")).to_contain_text("cannot export")
 
     def test_events_are_live_filtered_paged_and_exported(self) -> None:
         page = self.open("/events?object=spare", role="viewer")

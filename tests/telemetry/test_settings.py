@@ -1,6 +1,7 @@
 """The collector's settings, the variables that agents get, and the export of events and the audit log."""
 
 import itertools
+import json
 import ssl
 import subprocess
 
@@ -73,6 +74,19 @@ class Settings(TelemetryTest):
         self.collector.html = b"\n<!DOCTYPE html>"
         self.step("simple-3")
         until("the mistake is logged", lambda: "is a web page" in self.log(*MANAGERS))
+
+    def test_health_warns_while_an_export_fails(self):
+        def failing():
+            checks = json.loads(self.try_cli("cluster", "health", "-o", "json").stdout)["checks"]
+            details = [one["detail"] for one in checks if one["name"] == "telemetry" and one["warning"]]
+            return {name for name in ("output", "audit") if any(f"export `{name}`" in one and "401" in one for one in details)}
+
+        self.collector.required_headers = {"Authorization": "Bearer later"}
+        self.configure(endpoint=self.collector.url, signals="output,audit")
+        self.shell("unheard", "echo waiting")
+        until("health names both signals", lambda: failing() == {"output", "audit"})
+        self.collector.required_headers = {}
+        until("the warnings end", lambda: not failing())
 
     def test_a_private_ca_and_secret_headers_reach_runners_but_not_agents(self):
         home = self.cluster.home

@@ -50,6 +50,7 @@ pub(in crate::api) fn health_of(
     checks.push(clocks_check(status));
     checks.extend(engines_checks(state));
     checks.extend(adoption_checks(managers));
+    checks.extend(telemetry_checks(managers));
     checks.push(containers_check(state));
     checks.push(breaker_check(state));
     checks.extend(
@@ -260,6 +261,18 @@ fn adoption_checks(managers: &[ManagerView]) -> Vec<Check> {
         Some(format!("manager {id} {problem}"))
     });
     lines("adoption", problems, None)
+}
+
+/// These are only warnings, because the cluster serves without its collector.
+fn telemetry_checks(managers: &[ManagerView]) -> Vec<Check> {
+    let mut checks = Vec::new();
+    for manager in managers {
+        checks.extend(manager.export_problems.iter().map(|problem| Check {
+            warning: true,
+            ..check("telemetry", true, format!("manager {} {problem}", manager.id))
+        }));
+    }
+    checks
 }
 
 fn containers_check(state: &State) -> Check {

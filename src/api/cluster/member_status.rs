@@ -16,6 +16,7 @@ use crate::{
     blobs::{BlobCounts, Blobs},
     consensus::{Consensus, ManagerStatus, Status},
     model::{ManagerId, Revision, Timestamp, named::named},
+    otlp,
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId, RequestError},
     security::{Credentials, Leaf},
 };
@@ -50,6 +51,8 @@ struct Report {
     blobs: Option<BlobCounts>,
     #[serde(default)]
     adoption_problem: Option<String>,
+    #[serde(default)]
+    export_problems: Vec<String>,
 }
 
 named!(Report, omit & []);
@@ -135,6 +138,7 @@ impl MemberStatusPoller {
             short: vitals.short,
             blobs: Some(self.blobs.counts()),
             adoption_problem: self.peer_queries.adoption_problem(),
+            export_problems: otlp::problems(),
         }
     }
 
@@ -214,6 +218,9 @@ fn view(known: &ManagerStatus, leader: Option<ManagerId>, heard: PollResult) -> 
         blobs: report.and_then(|report| report.blobs),
         no_room: report.and_then(|report| report.short.clone()),
         adoption_problem: report.and_then(|report| report.adoption_problem.clone()),
+        export_problems: report
+            .map(|report| report.export_problems.clone())
+            .unwrap_or_default(),
         clock_ahead: known.clock_ahead,
     }
 }
@@ -235,6 +242,7 @@ mod tests {
                 short: None,
                 blobs: None,
                 adoption_problem: None,
+                export_problems: Vec::new(),
             })
         };
         for (by_raft, heard, expected) in [

@@ -188,6 +188,9 @@ pub struct ManagerView {
     /// Why the manager cannot adopt containers although its settings enable that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adoption_problem: Option<String>,
+    /// The current failures and recent losses of the telemetry export of the manager and its runners, at most one for each signal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub export_problems: Vec<String>,
     /// The offset of the manager's wall clock from that of the majority, in milliseconds: positive if ahead, negative if behind.
     /// Null until the responding manager has heard from a majority.
     #[serde(default)]

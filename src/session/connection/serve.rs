@@ -365,7 +365,7 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             FromRunner::Exported(report) => {
-                telemetry::count_exported(self.handle.container, &report);
+                self.telemetry.count_exported(self.handle.container, &report);
                 Ok(())
             }
             FromRunner::Assessed(found) => {

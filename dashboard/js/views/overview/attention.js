@@ -35,6 +35,9 @@ const FOLDED_ROWS = 6;
 /** Health checks that the summary and the managers' status already cover. */
 const COVERED_CHECKS = new Set(["quorum", "managers", "engines", "containers", "breaker", "saves", "https", "backups"]);
 
+/** Health checks whose warnings are listed too. */
+const SHOWN_WARNINGS = new Set(["telemetry"]);
+
 /** @type {Record<string, string>} The list of all objects with a problem. */
 const LISTS = {
   container_lost: "/containers?state=lost",
@@ -99,12 +102,14 @@ function row(item, unlisted, nth) {
 }
 
 /**
- * @param {{name: string, healthy: boolean, detail: string}[]} checks
+ * @param {{name: string, healthy: boolean, warning?: boolean, detail: string}[]} checks
  * @returns {Problem[]}
  */
 function managerProblems(checks) {
   const down = (cluster.status?.data?.managers ?? []).filter((manager) => !manager.healthy);
-  const failed = checks.filter(({ name, healthy }) => !healthy && !COVERED_CHECKS.has(name));
+  const failed = checks.filter(({ name, healthy, warning }) =>
+    warning ? SHOWN_WARNINGS.has(name) : !healthy && !COVERED_CHECKS.has(name),
+  );
   return [
     ...down.map(({ id, reason }) => ({
       severity: "critical",
