@@ -17,6 +17,7 @@ use tracing::{debug, info, warn};
 use super::{
     now,
     plan::{OrderError, Settings, renewal_time},
+    transport::{not_before, with_retry_after},
 };
 use crate::{
     command::{AcmeStep, ClusterCommand, Command, Principal},
@@ -107,7 +108,11 @@ impl Issuer {
     /// Orders a certificate, and records the result.
     pub async fn obtain(self: Arc<Self>, host: HostName) {
         debug!(%host, "ordering a certificate");
-        let Err(error) = Box::pin(self.order(&host)).await else {
+        let order = async {
+            let result = Box::pin(self.order(&host)).await;
+            result.map_err(|error| error.not_before(not_before()))
+        };
+        let Err(error) = with_retry_after(order).await else {
             return info!(%host, "the gateway has a new certificate");
         };
         let record = self.consensus.objects().certificate(host.as_str()).cloned();
@@ -275,11 +280,12 @@ async fn fetch_certificate(
             Err(error) => OrderError::from(error),
         };
         let is_final = !error.is_transient() || order.state().status == OrderStatus::Invalid;
-        if is_final || Instant::now() + FETCH_PAUSE >= deadline {
+        let pause = FETCH_PAUSE.max(not_before().since(now()));
+        if is_final || Instant::now() + pause >= deadline {
             return Err(error);
         }
         debug!(?error, "cannot fetch a certificate; retrying");
-        sleep(FETCH_PAUSE).await;
+        sleep(pause).await;
     }
 }
 

@@ -59,7 +59,7 @@ impl Settings {
         }
     }
 
-    /// A host's next failure. Each pause is four times as long as the one before.
+    /// A host's next failure. Each pause is four times as long as the one before, unless the server asks for a longer one.
     pub fn failure(&self, record: &HostCertificate, error: &OrderError, now: Timestamp) -> OrderFailure {
         let settings = self.checksum();
         let previous = record.failure.as_ref().filter(|one| one.settings == settings);
@@ -75,7 +75,7 @@ impl Settings {
         OrderFailure {
             reason: sanitize(&error.reason, 600),
             count: earlier.saturating_add(1),
-            retries_at: now.after(pause.min(longest)),
+            retries_at: now.after(pause.min(longest)).max(error.not_before),
             settings,
             is_rate_limited: error.kind == ErrorKind::RateLimited,
         }
@@ -87,6 +87,8 @@ impl Settings {
 pub(super) struct OrderError {
     reason: String,
     kind: ErrorKind,
+    /// The end of the server's `Retry-After`.
+    not_before: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +115,15 @@ impl OrderError {
 
     fn new(reason: impl Into<String>, kind: ErrorKind) -> Self {
         let reason = reason.into();
-        Self { reason, kind }
+        Self {
+            reason,
+            kind,
+            not_before: Timestamp::default(),
+        }
+    }
+
+    pub fn not_before(self, not_before: Timestamp) -> Self {
+        Self { not_before, ..self }
     }
 
     pub fn is_transient(&self) -> bool {

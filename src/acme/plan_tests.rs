@@ -72,6 +72,15 @@ fn pauses_grow_and_are_longest_for_a_host_that_never_had_a_certificate() {
 }
 
 #[test]
+fn a_pause_lasts_as_long_as_the_server_asks() {
+    let minutes = |asked: u64| {
+        let error = OrderError::rate_limited("no").not_before(Timestamp(asked * MINUTE));
+        failed(&error).failure.unwrap().retries_at.0 / MINUTE
+    };
+    assert_eq!([minutes(1), minutes(600)], [60, 600]);
+}
+
+#[test]
 fn other_settings_end_a_pause() {
     let (first, other, error) = (settings("a"), settings("b"), OrderError::refused("no"));
     let record = failed(&error);
