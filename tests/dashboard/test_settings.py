@@ -183,10 +183,13 @@ class Settings(ActionTest):
         page.get_by_label("Uses").fill("")
         page.get_by_label("Expires").select_option("never")
         page.get_by_label("Labels").fill("rack=7, disk=ssd")
-        options = "--role runner --uses unlimited --expires never --label rack=7 --label disk=ssd"
+        page.get_by_label("Docker Engine").check()
+        options = "--role runner --uses unlimited --expires never --label rack=7 --label disk=ssd --engine"
         self.create_token(page, f"quorate cluster join-token create {options}")
         [token] = created()
         self.assertEqual((token["uses_left"], token["expires_at"], token["labels"]), (None, None, {"rack": "7", "disk": "ssd"}))
+        self.assertTrue(token["engine"])
+        expect(row_with(page, "rack=7")).to_contain_text("with engine")
         row_with(page, "rack=7").get_by_role("button", name="Revoke").click()
         self.submit(page, "Revoke", f"quorate cluster join-token revoke {token['id']}")
         self.assertEqual(created(), [])

@@ -113,6 +113,9 @@ function labelPairs({ role, labels }) {
   return role === "runner" ? labels.split(/[\s,]+/).filter(Boolean) : [];
 }
 
+/** @param {Values} values */
+const allowsEngine = ({ role, engine }) => role === "runner" && Boolean(engine);
+
 /** @param {string} pair */
 function parseLabel(pair) {
   const at = pair.indexOf("=");
@@ -153,6 +156,12 @@ export const createJoinToken = {
       help: "The containers that join get these labels.",
       when: ({ role }) => role === "runner",
     },
+    {
+      name: "engine",
+      label: "Let them add their machine's Docker Engine",
+      type: "checkbox",
+      when: ({ role }) => role === "runner",
+    },
   ],
   command: (values) => [
     [
@@ -166,6 +175,7 @@ export const createJoinToken = {
       values.expires,
     ],
     labelPairs(values).map((pair) => option("--label", pair)),
+    allowsEngine(values) && "--engine",
   ],
   request: (values) => ({
     method: "POST",
@@ -175,6 +185,8 @@ export const createJoinToken = {
       uses: values.uses,
       expires_in_seconds: LIFETIMES[values.expires].seconds,
       labels: Object.fromEntries(labelPairs(values).map(parseLabel)),
+      // Older managers reject the field.
+      ...(allowsEngine(values) ? { engine: true } : {}),
     },
   }),
   result: shownOnce,

@@ -27,10 +27,10 @@ const TOKEN_COLUMNS = [
   { title: "", cell: (row) => actionButton(revokeToken(row), { small: true }) },
 ];
 
-/** @type {import("../../ui/table.js").Column<Token & {uses_left: number | null, labels: Record<string, string>}>[]} */
+/** @type {import("../../ui/table.js").Column<Token & {uses_left: number | null, labels: Record<string, string>, engine?: boolean}>[]} */
 const JOIN_COLUMNS = [
   { title: "ID", cell: (row) => h("code", row.id) },
-  { title: "For", optional: true, cell: (row) => words(row.role) },
+  { title: "For", optional: true, cell: (row) => `${words(row.role)}${row.engine ? " with engine" : ""}` },
   { title: "Labels", wide: true, optional: true, cell: (row) => labelList(row.labels, 3) },
   {
     title: "Uses left",
