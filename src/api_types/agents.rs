@@ -250,6 +250,9 @@ pub struct DryRun {
     pub stops: usize,
     /// The reasons why the agent can or cannot be placed in each container, for the first 100 containers.
     pub explanation: Vec<PlacementExplanation>,
+    /// Why the result may differ from what was asked for, such as an image's tag that could not be looked up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A line of a replica's log.

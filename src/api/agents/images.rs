@@ -22,19 +22,23 @@ const RESOLVE: Duration = Duration::from_secs(4);
 /// How long an engine has to respond before the next one is asked as well.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-pub(super) async fn with_digest(app: &App, spec: Arc<AgentSpec>) -> Result<Arc<AgentSpec>, Problem> {
+/// Also returns a warning if the agent keeps its digest only because the tag could not be looked up.
+pub(super) async fn with_digest(
+    app: &App,
+    spec: Arc<AgentSpec>,
+) -> Result<(Arc<AgentSpec>, Option<String>), Problem> {
     if spec.image.is_none() && spec.image_digest.is_none() && spec.image_upload.is_none() {
-        return Ok(spec);
+        return Ok((spec, None));
     }
     let mut spec = Arc::unwrap_or_clone(spec);
     let (given, upload) = (spec.image_digest.take(), spec.image_upload.take());
     let Some(image) = spec.image.clone() else {
-        return Ok(Arc::new(spec));
+        return Ok((Arc::new(spec), None));
     };
     let state = Box::pin(app.view(&Params::default())).await?.state;
     let known = state.find_agent(spec.name.as_str());
     let same = known.filter(|agent| agent.spec.image == spec.image);
-    let names_digest = given.is_some();
+    let (names_digest, mut warning) = (given.is_some(), None);
     if registry_of(&image) == UPLOAD_REGISTRY {
         let upload = upload.or_else(|| same?.spec.image_upload.clone());
         let upload = upload.filter(|_| spec.names_upload()).ok_or(SpecError::Rule(
@@ -62,6 +66,11 @@ pub(super) async fn with_digest(app: &App, spec: Arc<AgentSpec>) -> Result<Arc<A
                 return Err(Problem::new(Code::Busy, why));
             }
             tracing::warn!(agent = %spec.name, image, "no engine resolved the tag, so the agent keeps its digest");
+            warning = Some(format!(
+                "agent `{}` keeps its current image, because no engine could look up the tag `{image}`; if the tag has moved, \
+                 check the engines and the registry, and deploy again",
+                spec.name
+            ));
         }
         let digest = found.or(previous);
         // An agent from before digests were recorded is not restarted only to get one.
@@ -72,7 +81,7 @@ pub(super) async fn with_digest(app: &App, spec: Arc<AgentSpec>) -> Result<Arc<A
         };
         spec.image_digest = digest.filter(|digest| !is_running(digest));
     }
-    Ok(Arc::new(spec))
+    Ok((Arc::new(spec), warning))
 }
 
 fn has_had(agent: &Agent, image: &str, digest: &str) -> bool {

@@ -55,7 +55,7 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
     let mut change = Change::admit(app, request).await?;
     precondition::none(change.call.headers())?;
     let (spec, body) = change.spec().await?;
-    let spec = with_digest(&change.app, spec).await?;
+    let spec = change.with_digest(spec).await?;
     let (id, name, origin) = (AgentId(fresh_id()), spec.name.clone(), change.call.origin(&body)?);
     let command = Command::Agent(AgentCommand::Deploy { id, spec });
     if let Some(trial) = change.trial {
@@ -99,7 +99,7 @@ pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> 
             spec.check()?;
         }
     }
-    let spec = with_digest(&change.app, spec).await?;
+    let spec = change.with_digest(spec).await?;
     change.make(&body, edit(AgentEdit::Update(spec))).await
 }
 
@@ -310,6 +310,7 @@ impl Change {
             let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "concurrent dry runs")?;
             trial = Some(Trial {
                 view: app.view(&params).await?,
+                warning: None,
                 _place: place,
             });
         }
@@ -325,6 +326,14 @@ impl Change {
         }
         spec.check()?;
         Ok((Arc::new(spec), body))
+    }
+
+    async fn with_digest(&mut self, spec: Arc<AgentSpec>) -> Result<Arc<AgentSpec>, Problem> {
+        let (spec, warning) = with_digest(&self.app, spec).await?;
+        if let Some(trial) = &mut self.trial {
+            trial.warning = warning;
+        }
+        Ok(spec)
     }
 
     /// Changes the agent that the path names.
@@ -347,6 +356,7 @@ impl Change {
 /// A dry run.
 struct Trial {
     view: View,
+    warning: Option<String>,
     /// Held until the plan is made, also when the caller has gone.
     _place: QuotaPermit,
 }
@@ -369,6 +379,7 @@ impl Trial {
             explanation: agent
                 .map(|agent| explanation(&after, agent, DEFAULT_LIMIT))
                 .unwrap_or_default(),
+            warning: self.warning.clone(),
         }))
     }
 }

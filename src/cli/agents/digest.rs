@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{AgentAction, Client, ClientError, Condition};
+use crate::{
+    client::{AgentAction, Client, ClientError, Condition},
+    model::text::escaped,
+};
 
 /// Gives `wanted` the digest that the managers would record, if it names the same image as the agent's `current` spec.
 pub(in crate::cli) async fn resolve(
@@ -17,7 +20,12 @@ pub(in crate::cli) async fn resolve(
     }
     let tried = client.try_change_agent(name, AgentAction::UpdateJson(wanted), Condition::Any);
     let resolved = match tried.await {
-        Ok(tried) => tried.agent.map(|agent| json!(agent.spec)),
+        Ok(tried) => {
+            if let Some(warning) = &tried.warning {
+                eprintln!("warning: {}", escaped(warning));
+            }
+            tried.agent.map(|agent| json!(agent.spec))
+        }
         Err(error) if error.is_passing() => return Err(error),
         // A viewer may compare specs, but may not try them. Any other rejection is reported by the change itself.
         Err(_) => None,
