@@ -45,4 +45,17 @@ pub enum BundleCommand {
     },
     /// Deletes unused bundles before their retention has ended, because space is short.
     Evict,
+    /// Records that a scoped token has sent a part that is stored already. The proposer has compared the bytes.
+    Claim {
+        /// The bundle.
+        id: BundleId,
+        /// The size of the whole bundle.
+        bytes: u64,
+        /// The offset of the part, which must follow the bytes that the token's scope has sent before.
+        offset: u64,
+        /// The number of bytes that were compared.
+        length: u64,
+        /// The bundle's version that they were compared with. Any other version rejects the command.
+        seen: Revision,
+    },
 }

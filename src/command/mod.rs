@@ -163,6 +163,8 @@ impl Command {
                         }
                 )
                 | Self::Pool(PoolCommand::Create { .. })
+                | Self::Namespace(NamespaceCommand::Put { .. })
+                | Self::Sso(SsoCommand::PutRule { .. })
                 | Self::Engine(
                     EngineCommand::Add { .. } | EngineCommand::AddSocket { .. } | EngineCommand::Offer { .. }
                 )
@@ -177,7 +179,7 @@ impl Command {
             Self::Cluster(
                 ClusterCommand::ChangeSettings { .. } | ClusterCommand::ResealSystemSecret { .. },
             ) => 3,
-            Self::Bundle(BundleCommand::Evict)
+            Self::Bundle(BundleCommand::Evict | BundleCommand::Claim { .. })
             | Self::Agent(AgentCommand::Change {
                 change: AgentEdit::RollbackWithData(_),
                 ..
@@ -363,7 +365,7 @@ pub enum Rejection {
     /// There is no such namespace or rule. The text names it.
     #[error("{0}")]
     Missing(String),
-    /// The token's namespaces do not allow the command. The text depends only on the command and those namespaces.
+    /// The token's namespaces do not allow the command. The text reveals nothing about objects outside them.
     #[error("{0}")]
     Forbidden(String),
 }

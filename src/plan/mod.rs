@@ -14,7 +14,14 @@ mod deprecated;
 mod liveness;
 mod migrations;
 mod pool;
+mod reclaim;
 
+#[cfg(feature = "program")]
+pub(crate) use self::{
+    agents::dry_run::dry_run_in,
+    migrations::departure::departure,
+    pool::{Growth, growths},
+};
 pub use self::{
     agents::{
         dry_run::dry_run,
@@ -34,12 +41,9 @@ pub use self::{
     },
     pool::{Demand, demands, replacement},
 };
-#[cfg(feature = "program")]
-pub(crate) use self::{
-    migrations::departure::departure,
-    pool::{Growth, growths},
-};
 
+#[cfg(test)]
+mod namespace_tests;
 #[cfg(test)]
 mod pool_tests;
 #[cfg(test)]

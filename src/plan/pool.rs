@@ -9,7 +9,11 @@ use std::{
     sync::Arc,
 };
 
-use super::{Planner, Waiting, target};
+use super::{
+    Planner, Waiting,
+    reclaim::{reclaim, with_stranded_waiting},
+    target,
+};
 use crate::{
     command::{Outcome, PoolStep},
     model::{
@@ -157,7 +161,7 @@ pub(super) fn could_get_container(state: &State, replica: ReplicaId) -> bool {
 }
 
 /// The image key of the agents that a pool's containers are for.
-fn image_of(pool: &Pool) -> Option<String> {
+pub(super) fn image_of(pool: &Pool) -> Option<String> {
     pool.spec.is_for_image().then(|| pool.spec.image_key())
 }
 
@@ -290,7 +294,7 @@ pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
         return port_handover(state, pool, prepared);
     }
     if !state.may_replace(pool) {
-        return None;
+        return reclaim(state, pool);
     }
     match next_to_replace(state, pool)? {
         Ok(number) => Some(PoolStep::Replace(number)),
@@ -367,23 +371,6 @@ fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
     })
 }
 
-/// A state in which the replicas that a drain can't move, or a roll-out can't replace, wait for a container, as others do.
-fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
-    let is_stuck = |one: &&Arc<Container>| one.drain.as_ref().is_some_and(|drain| drain.obstacle.is_some());
-    let stranded = state
-        .draining()
-        .filter(is_stuck)
-        .flat_map(|one| state.staying_in(one.id));
-    // A placement may be both, and must be ended only once.
-    let stranded: BTreeMap<_, _> = stranded
-        .chain(state.held_back())
-        .map(|one| (one.id, one))
-        .collect();
-    stranded
-        .into_values()
-        .fold(state.clone(), |state, one| Arc::new(state.without(one)))
-}
-
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
 fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -> bool {
     // Host information from before cluster version 2 has no platform, and another look finds one only from that version on.
@@ -394,14 +381,21 @@ fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -
     let key = image_of(pool);
     let may_suit = |agent: &Agent| {
         let fact = |key: &str| pool.spec.labels.get(key).or_else(|| found.as_ref()?.fact(key));
-        let failing = agent.spec.constraints.failing(fact);
+        let of_namespace = || {
+            state
+                .namespace_of(&agent.spec.name)?
+                .spec
+                .containers
+                .failing(fact)
+        };
+        let failing = agent.spec.constraints.failing(fact).or_else(of_namespace);
         agent.spec.image_key() == key && failing.is_some_and(is_unknown)
     };
     pool.members.is_empty() && state.pending().any(|(_, agent)| may_suit(agent))
 }
 
 /// Whether a container is yet to say all that it has.
-fn is_coming(container: &Container) -> bool {
+pub(super) fn is_coming(container: &Container) -> bool {
     container.waits_for_runner() || container.state == ContainerState::Ready && container.assessment.is_none()
 }
 

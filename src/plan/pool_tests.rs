@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-const POOL: PoolId = PoolId(1_000);
+pub(super) const POOL: PoolId = PoolId(1_000);
 
 fn policy(allow: &str, max: u32) -> Command {
     let policy = json!({"engines": ["e1"], "max": max, "allow": [allow]});
@@ -27,7 +27,7 @@ fn policy(allow: &str, max: u32) -> Command {
     })
 }
 
-fn with_engine(version: u16) -> StateFixture {
+pub(super) fn with_engine(version: u16) -> StateFixture {
     let mut bench = StateFixture::default().at_version(version);
     bench.engine(1).unwrap();
     bench
@@ -42,11 +42,11 @@ fn create(id: PoolId, image: &str) -> Command {
     Command::Pool(PoolCommand::CreateForImage { id, image })
 }
 
-fn step(step: PoolStep) -> Command {
+pub(super) fn step(step: PoolStep) -> Command {
     Command::Pool(PoolCommand::Step { id: POOL, step })
 }
 
-fn grow(count: usize) -> Command {
+pub(super) fn grow(count: usize) -> Command {
     step(PoolStep::Grow {
         first: 1,
         engines: vec![EngineId(1); count],
@@ -59,12 +59,12 @@ fn add_successor(number: u64) -> Command {
     step(PoolStep::AddSuccessor { number, engine })
 }
 
-fn pool(bench: &StateFixture) -> Arc<Pool> {
+pub(super) fn pool(bench: &StateFixture) -> Arc<Pool> {
     bench.state.pool(POOL).unwrap().clone()
 }
 
 /// Makes a member ready, with its number as its container's id.
-fn join(bench: &mut StateFixture, number: u64) {
+pub(super) fn join(bench: &mut StateFixture, number: u64) {
     let (pool, theirs, owner) = (pool(bench), format!("a{number}"), POOL.to_string());
     let name = pool.member_name(number);
     let mut one = found(&theirs, &name, ObservedState::Running);
@@ -97,7 +97,7 @@ fn update(fields: Value) -> Command {
 }
 
 /// A pool at its maximum of two containers, with the label `zone=a`.
-fn with_full_pool(version: u16) -> StateFixture {
+pub(super) fn with_full_pool(version: u16) -> StateFixture {
     let (mut bench, spec) = (with_engine(version), pool_spec(json!({"labels": {"zone": "a"}})));
     bench
         .apply(Command::Pool(PoolCommand::Create { id: POOL, spec }))

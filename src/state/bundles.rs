@@ -8,7 +8,8 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     command::{BundleCommand, Outcome, Rejection, Stored},
     model::{
-        Agent, AgentId, AgentSpec, Bundle, BundleId, MAX_BUNDLE_BYTES, Timestamp, UNUSED_BUNDLE_RETENTION,
+        Agent, AgentId, AgentSpec, Bundle, BundleId, MAX_BUNDLE_BYTES, Scope, Timestamp,
+        UNUSED_BUNDLE_RETENTION,
     },
     state::{Decision, Index, State},
 };
@@ -23,7 +24,7 @@ const COLLECTED_AT_ONCE: usize = 32;
 const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
 
 impl State {
-    pub(in crate::state) fn decide_bundle(&mut self, command: &BundleCommand) -> Decision {
+    pub(in crate::state) fn decide_bundle(&mut self, scope: &Scope, command: &BundleCommand) -> Decision {
         match command {
             BundleCommand::Append {
                 id,
@@ -33,11 +34,26 @@ impl State {
                 stored,
             } => {
                 let current = self.bundles.get(id).map(|bundle| bundle.version);
-                if current != *seen || *offset != self.upload_offset(*id, *bytes) {
+                let is_next = *offset == self.upload_offset(*id, *bytes)
+                    && *offset == self.upload_offset_in(scope, *id, *bytes);
+                if current != *seen || !is_next {
                     return Err(Rejection::Condition { current });
                 }
+                // The first part reserves the whole size.
+                let payer = match offset {
+                    0 => self.payer_of_upload(scope, *id, *bytes)?,
+                    _ => None,
+                };
                 self.append_part(*id, *bytes, *offset, *stored)?;
+                self.record_upload(scope, *id, offset + stored.blob.bytes, payer);
             }
+            BundleCommand::Claim {
+                id,
+                bytes,
+                offset,
+                length,
+                seen,
+            } => self.claim_part(scope, (*id, *bytes), (*offset, *length), *seen)?,
             BundleCommand::Discard { id, seen } => {
                 if self
                     .bundles
@@ -47,12 +63,7 @@ impl State {
                     self.remove_bundle(*id);
                 }
             }
-            BundleCommand::Touch(id) => {
-                if let Some(bundle) = self.bundles.get_mut(id) {
-                    let bundle = Arc::make_mut(bundle);
-                    (bundle.touched_at, bundle.deployed) = (self.now, false);
-                }
-            }
+            BundleCommand::Touch(id) => self.touch_bundle(*id),
             BundleCommand::Collect => {
                 let expired: Vec<_> = self.expired_bundles(self.now).take(COLLECTED_AT_ONCE).collect();
                 expired.into_iter().for_each(|id| self.remove_bundle(id));
@@ -117,9 +128,19 @@ impl State {
         Ok(())
     }
 
+    /// Restarts the retention of a bundle that is about to be deployed.
+    pub(super) fn touch_bundle(&mut self, id: BundleId) {
+        if let Some(bundle) = self.bundles.get_mut(&id) {
+            let bundle = Arc::make_mut(bundle);
+            (bundle.touched_at, bundle.deployed) = (self.now, false);
+        }
+    }
+
     fn remove_bundle(&mut self, id: BundleId) {
         if let Some(bundle) = self.bundles.remove(&id) {
             bundle.parts.iter().for_each(|part| self.index.forget_blob(*part));
+            self.uploads.remove(&id);
+            self.recount_bundle(id);
         }
     }
 
@@ -188,6 +209,7 @@ impl State {
             {
                 Arc::make_mut(bundle).deployed = true;
             }
+            self.settle_upload(id);
         }
     }
 
@@ -204,14 +226,10 @@ impl State {
 
     /// Checks that all bundles of a spec can be deployed.
     pub(in crate::state) fn check_bundles(&self, spec: &AgentSpec) -> Result<(), Rejection> {
-        let missing = spec
+        let unusable = spec
             .stored_bundle_ids()
             .find(|id| self.usable_bundle(*id).is_none());
-        missing.map_or(Ok(()), |id| {
-            Err(Rejection::Busy(format!(
-                "the cluster does not have bundle {id}: upload it first, for example with `quorate deploy`"
-            )))
-        })
+        unusable.map_or(Ok(()), |id| Err(missing(id)))
     }
 
     /// A bundle, even if its upload is incomplete.
@@ -244,7 +262,14 @@ impl State {
     }
 }
 
-fn pinned_by(agent: &Agent) -> impl Iterator<Item = BundleId> {
+pub(super) fn missing(id: BundleId) -> Rejection {
+    Rejection::Busy(format!(
+        "the cluster does not have bundle {id}: upload it first, for example with `quorate deploy`"
+    ))
+}
+
+/// The bundles of all generations of an agent, with repeats.
+pub(super) fn pinned_by(agent: &Agent) -> impl Iterator<Item = BundleId> {
     let specs = agent.history.iter().map(|past| &past.spec).chain([&agent.spec]);
     specs.flat_map(|spec| spec.stored_bundle_ids())
 }

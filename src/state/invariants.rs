@@ -92,6 +92,8 @@ impl State {
         self.hub_violation().map_or(Ok(()), |what| self.violated(what))?;
         self.emergency_violation()
             .map_or(Ok(()), |what| self.violated(what))?;
+        self.namespace_violation()
+            .map_or(Ok(()), |what| self.violated(what.into()))?;
         self.check_discovery()?;
         self.containers.values().try_for_each(|c| self.check_container(c))
     }

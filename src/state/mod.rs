@@ -31,7 +31,7 @@ use std::{net::SocketAddr, sync::Arc};
 use imbl::OrdMap;
 
 use self::{
-    access::audit::Audit,
+    access::{audit::Audit, namespaces::Upload},
     agents::{emergency::Hold, placement::Placements},
     checkpoints::restore_points::RestorePoint,
     cluster::events::Events,
@@ -48,14 +48,17 @@ use crate::{
     model::{
         Agent, AgentId, Authority, Blob, BlobId, Breaker, Bundle, BundleId, Checkpoint, ClusterSettings,
         Config, Container, ContainerId, EmergencyStop, EmergencyStopId, Engine, EngineId, Finding,
-        GatewaySettings, HostCertificate, HostName, ImageSettings, IssuerKeys, Namespace, NamespaceName, SsoRule, JoinToken, JoinTokenId, Liveness,
-        ManagerId, ManagerPin, Migration, MigrationId, Name, ObjectKind, PlacementId, Pool, PoolId,
-        Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId, Secret, Tables, Timestamp, Token, TokenId,
+        GatewaySettings, HostCertificate, HostName, ImageSettings, IssuerKeys, JoinToken, JoinTokenId,
+        Liveness, ManagerId, ManagerPin, Migration, MigrationId, Name, Namespace, NamespaceName, ObjectKind,
+        PlacementId, Pool, PoolId, Rebalance, ReplicaId, Revision, RunnerPin, Scan, ScanId, Scope, Secret,
+        SsoRule, Tables, Timestamp, Token, TokenId,
         hub::{DeadLetter, MailboxId, Sender},
     },
 };
 
 pub use self::access::audit::AuditRecord;
+#[cfg(feature = "program")]
+pub(crate) use self::access::namespaces::reads::{Captured, Captures};
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;
 #[cfg(feature = "program")]
@@ -169,6 +172,10 @@ pub struct State {
     sso_rules: OrdMap<Name, Arc<SsoRule>>,
     /// The keys of the issuers that rules name, by URL.
     issuer_keys: OrdMap<String, Arc<IssuerKeys>>,
+    /// The namespace that has each used container of a pool to itself; `None` stands for the agents outside all namespaces.
+    tenants: OrdMap<ContainerId, Option<NamespaceName>>,
+    /// What scoped tokens have sent of each bundle.
+    uploads: OrdMap<BundleId, Arc<Upload>>,
     index: Index,
     written: Written,
 }
@@ -226,6 +233,8 @@ const PARTS: &[Part] = &[
     part!(namespaces, table "namespaces", Cluster),
     part!(sso_rules, table "sso-rules", Cluster),
     part!(issuer_keys, table "issuer-keys", Cluster),
+    part!(tenants, table "tenants"),
+    part!(uploads, table "uploads", Checkpoint),
 ];
 
 impl State {
@@ -279,20 +288,22 @@ impl State {
     /// Decides, and notes for whom if it took effect.
     fn decide_for(&mut self, proposal: &Proposal) -> Decision {
         let asked = self.asked_for(proposal);
-        let decision = self.decide(&proposal.command);
+        let scope = proposal.by.scope().cloned().unwrap_or_default();
+        let decision = self.decide(&scope, &proposal.command);
         if decision.is_ok() {
             self.note_audit(&proposal.command, asked);
         }
         decision
     }
 
-    fn decide(&mut self, command: &Command) -> Decision {
-        let decision = self.dispatch(command);
-        self.wake_for_load(command);
+    fn decide(&mut self, scope: &Scope, command: &Command) -> Decision {
+        let command = self.authorize(scope, command)?;
+        let decision = self.dispatch(scope, &command);
+        self.wake_for_load(&command);
         decision
     }
 
-    fn dispatch(&mut self, command: &Command) -> Decision {
+    fn dispatch(&mut self, scope: &Scope, command: &Command) -> Decision {
         match command {
             Command::Cluster(of) => self.compare(command, |state| state.decide_cluster(of)),
             Command::Config(of) => {
@@ -313,7 +324,7 @@ impl State {
             Command::Migration(of) => self.compare(command, |state| state.decide_migration(of)),
             Command::Pool(of) => self.compare(command, |state| state.decide_pool(of)),
             Command::Hub(of) => self.decide_hub(of),
-            Command::Bundle(of) => self.compare(command, |state| state.decide_bundle(of)),
+            Command::Bundle(of) => self.compare(command, |state| state.decide_bundle(scope, of)),
             Command::Namespace(of) => self.compare(command, |state| state.decide_namespace(of)),
             Command::Sso(of) => self.compare(command, |state| state.decide_sso(of)),
         }
@@ -362,8 +373,13 @@ impl State {
     /// # Errors
     /// The rejection that the command would get.
     pub fn simulate(&mut self, command: &Command) -> Result<Outcome, Rejection> {
+        self.simulate_in(&Scope::default(), command)
+    }
+
+    /// Like [`Self::simulate`], for a token with this scope.
+    pub(crate) fn simulate_in(&mut self, scope: &Scope, command: &Command) -> Result<Outcome, Rejection> {
         self.revision += 1;
-        self.decide(command)
+        self.decide(scope, command)
     }
 
     /// The revision of the last entry.

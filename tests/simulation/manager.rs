@@ -83,7 +83,10 @@ fn bootstrap(managers: u64) -> ClusterCommand {
             hash: [0; 32],
             expires_at: None,
             version: 0,
-            scope: None, namespaces: Default::default(), logs: false, identity: None,
+            scope: None,
+            namespaces: Default::default(),
+            logs: false,
+            identity: None,
         },
         join: JoinToken {
             id: JoinTokenId(2),

@@ -36,6 +36,10 @@ impl NamespaceCommand {
             Self::Put { name, .. } => ("namespaces.put", name),
             Self::Delete { name, .. } => ("namespaces.delete", name),
         };
-        Operation { id, object: None, name: Some(name.as_name()) }
+        Operation {
+            id,
+            object: None,
+            name: Some(name.as_name()),
+        }
     }
 }

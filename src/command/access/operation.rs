@@ -73,6 +73,13 @@ impl Command {
                 stored,
                 ..
             }) if offset + stored.blob.bytes == *bytes => Some(about("bundles.upload", id, None)),
+            Self::Bundle(BundleCommand::Claim {
+                id,
+                bytes,
+                offset,
+                length,
+                ..
+            }) if offset.checked_add(*length) == Some(*bytes) => Some(about("bundles.upload", id, None)),
             Self::Bundle(_) => None,
             Self::Namespace(of) => Some(of.operation()),
             Self::Sso(of) => of.operation(),

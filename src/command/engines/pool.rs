@@ -107,7 +107,8 @@ pub enum PoolStep {
     Retire {
         /// Which.
         number: u64,
-        /// Whether it is for being idle: an agent in it, or the pool's `min`, then refuses the step.
+        /// Whether it is for being idle: an agent in it then rejects the step. So does the pool's `min`, unless the container is
+        /// closed to some namespace.
         idle: bool,
         /// Why.
         reason: String,

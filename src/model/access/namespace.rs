@@ -10,10 +10,18 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use crate::model::{
-    HostPattern, Name, Revision, Selector, Timestamp,
+    Constraints, HostPattern, Name, Revision, SpecError, Timestamp,
+    agents::spec_validation::{bounded, rule},
     encoding::{named::named, schema::text_schema},
+    hub::{Address, CLUSTER_TOKEN},
 };
 
+/// The maximum number of namespaces in a cluster.
+pub(crate) const MAX_NAMESPACES: usize = 1_000;
+/// The maximum length of each list in a [`NamespaceSpec`].
+const MAX_LISTED: usize = 64;
+/// The prefix of agents' ids, which are accepted in place of names.
+const AGENT_ID_PREFIX: &str = "a";
 /// The longest name of a namespace. It leaves room for the names of its objects.
 const MAX_NAME: usize = 32;
 /// The maximum number of namespaces of one token.
@@ -35,6 +43,14 @@ pub enum NamespaceError {
     /// The list is too long.
     #[error("a token can have at most {MAX_PER_TOKEN} namespaces")]
     TooMany,
+    /// The prefix belongs to the cluster.
+    #[error("`{name}` cannot be a namespace, because it is the prefix of {of}: choose another name")]
+    Reserved {
+        /// The name.
+        name: String,
+        /// What has that prefix.
+        of: &'static str,
+    },
 }
 
 /// The name of a namespace: a [`Name`] without `-` and `.`.
@@ -57,14 +73,35 @@ impl NamespaceName {
     pub fn owns(&self, name: &str) -> bool {
         name_prefix(name) == self.as_str()
     }
+
+    /// Checks that a namespace may have this name.
+    pub(crate) fn check_unreserved(&self) -> Result<(), NamespaceError> {
+        let of = match self.as_str() {
+            CLUSTER_TOKEN => "the cluster's own topics",
+            AGENT_ID_PREFIX => "all agent ids",
+            "quorate" => "the networks and volumes that Quorate creates",
+            _ => return Ok(()),
+        };
+        let name = self.to_string();
+        Err(NamespaceError::Reserved { name, of })
+    }
+
+    /// Whether it may be listed in [`NamespaceSpec::reach`].
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.as_str() != AGENT_ID_PREFIX
+    }
 }
 
 impl FromStr for NamespaceName {
     type Err = NamespaceError;
 
     fn from_str(text: &str) -> Result<Self, NamespaceError> {
-        let name = text.parse().ok().filter(|_| text.len() <= MAX_NAME && name_prefix(text) == text);
-        name.map(Self).ok_or_else(|| NamespaceError::Name(text.chars().take(80).collect()))
+        let name = text
+            .parse()
+            .ok()
+            .filter(|_| text.len() <= MAX_NAME && name_prefix(text) == text);
+        name.map(Self)
+            .ok_or_else(|| NamespaceError::Name(text.chars().take(80).collect()))
     }
 }
 
@@ -115,6 +152,28 @@ impl Scope {
     pub fn covers(&self, name: &str) -> bool {
         self.is_cluster() || self.namespaces().iter().any(|one| one.owns(name))
     }
+
+    /// Whether it covers the agent, inbox or topic at an address. Only the whole cluster covers other addresses.
+    pub(crate) fn covers_address(&self, address: &Address) -> bool {
+        self.is_cluster() || address.owner().is_some_and(|name| self.covers(name))
+    }
+
+    /// Whether it covers everything that another scope covers.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        let has_all = other
+            .namespaces()
+            .iter()
+            .all(|one| self.namespaces().contains(one));
+        self.is_cluster() || has_all && !other.is_cluster()
+    }
+}
+
+impl fmt::Display for Scope {
+    /// The namespaces, separated by commas; nothing for the whole cluster.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.namespaces().iter().map(NamespaceName::as_str).collect();
+        f.write_str(&names.join(", "))
+    }
 }
 
 impl TryFrom<Vec<NamespaceName>> for Scope {
@@ -160,7 +219,17 @@ pub struct NamespaceQuota {
     pub mailbox_bytes: Option<u64>,
 }
 
-named!(NamespaceQuota, omit & ["agents", "replicas", "cpu_millis", "memory_bytes", "blob_bytes", "mailbox_bytes"]);
+named!(
+    NamespaceQuota,
+    omit & [
+        "agents",
+        "replicas",
+        "cpu_millis",
+        "memory_bytes",
+        "blob_bytes",
+        "mailbox_bytes"
+    ]
+);
 
 /// A namespace's use of each resource that its quota can limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -185,8 +254,9 @@ pub struct NamespaceUsage {
 pub struct NamespaceSpec {
     /// The limits. They apply to every token, and to the namespace's agents.
     pub quota: NamespaceQuota,
-    /// A label selector for the containers in which its agents may be placed, such as `quorate.team=shop`.
-    pub containers: Selector,
+    /// A label selector for the containers in which its agents may be placed, such as `quorate.team=shop`. It also applies to
+    /// the containers of pools and images. Replicas that are placed already do not move.
+    pub containers: Constraints,
     /// The host names that its tokens may put into `expose.hosts`.
     #[schema(max_items = 64)]
     pub hosts: Vec<HostPattern>,
@@ -196,12 +266,29 @@ pub struct NamespaceSpec {
     /// The highest `priority` that its tokens may give an agent.
     #[schema(maximum = 65535)]
     pub max_priority: u16,
-    /// The other name prefixes that its tokens may name in an agent's `allow`, `subscribe` and `depends_on`.
+    /// The other name prefixes that its tokens may name in an agent's `allow`, `subscribe` and `depends_on`. With `cluster`, its
+    /// agents and inboxes can subscribe to the events of the whole cluster.
     #[schema(max_items = 64)]
     pub reach: Vec<NamespaceName>,
 }
 
-named!(NamespaceSpec, omit & ["containers", "hosts", "users", "max_priority", "reach"]);
+named!(
+    NamespaceSpec,
+    omit & ["containers", "hosts", "users", "max_priority", "reach"]
+);
+
+impl NamespaceSpec {
+    /// Checks the lists.
+    pub(crate) fn check(&self) -> Result<(), SpecError> {
+        bounded("hosts", self.hosts.len(), MAX_LISTED)?;
+        bounded("users", self.users.len(), MAX_LISTED)?;
+        bounded("reach", self.reach.len(), MAX_LISTED)?;
+        rule(
+            self.reach.iter().all(NamespaceName::is_reachable),
+            "`reach` cannot include `a`, because that is the prefix of all agent ids",
+        )
+    }
+}
 
 /// A namespace as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,3 +305,10 @@ pub struct Namespace {
 }
 
 named!(Namespace, omit & []);
+
+impl Namespace {
+    /// Whether a name, or every name that matches a pattern, has its own prefix or one in `reach`.
+    pub(crate) fn reaches(&self, name: &str) -> bool {
+        self.name.owns(name) || self.spec.reach.iter().any(|other| other.owns(name))
+    }
+}

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    CallerScope, Labels, Name, NamePattern, Resources, Revision, Scope, SsoIdentity, Timestamp, encoding::named::named,
-    primitives::id::typed_id,
+    CallerScope, Labels, Name, NamePattern, Resources, Revision, Scope, SsoIdentity, Timestamp,
+    encoding::named::named, primitives::id::typed_id,
 };
 
 typed_id!(
@@ -69,7 +69,10 @@ pub struct Token {
     pub identity: Option<Arc<SsoIdentity>>,
 }
 
-named!(Token, omit & ["expires_at", "scope", "namespaces", "logs", "identity"]);
+named!(
+    Token,
+    omit & ["expires_at", "scope", "namespaces", "logs", "identity"]
+);
 
 impl Token {
     /// Whether it uses a field of cluster version 3. An older manager would skip a restriction that it does not know.

@@ -288,6 +288,18 @@ pub struct Event {
 }
 
 impl Event {
+    /// The name of the agent or inbox that it is about, whose prefix decides the namespace.
+    pub(crate) fn owner(&self) -> Option<&Name> {
+        match self.subject {
+            Subject::Agent(_) | Subject::Mailbox => self.name.as_ref(),
+            Subject::Container(_)
+            | Subject::Engine(_)
+            | Subject::Breaker
+            | Subject::Pool(_)
+            | Subject::EmergencyStop(_) => None,
+        }
+    }
+
     /// The topic that it is told on, such as `cluster.container.lost`.
     pub fn topic(&self) -> Option<Topic> {
         let (kind, what) = (self.subject.kind(), json!(self.what));

@@ -58,6 +58,17 @@ impl Address {
         }
     }
 
+    /// The name of the agent, inbox or topic in it, whose prefix decides the namespace.
+    pub(crate) fn owner(&self) -> Option<&str> {
+        match self {
+            Self::Agent(name) | Self::Replica(name, _) | Self::Key(name, _) | Self::Inbox(name) => {
+                Some(name.as_str())
+            }
+            Self::Topic(topic) => Some(topic.as_str()),
+            Self::Container(_) | Self::All | Self::Reply(_) => None,
+        }
+    }
+
     /// The key, if this is the address of one.
     pub fn key(&self) -> Option<&Key> {
         match self {

@@ -8,8 +8,9 @@ use utoipa::ToSchema;
 use super::{Address, CLUSTER_TOKEN, Key, TopicPattern, as_text, shortened};
 use crate::model::{
     AgentSpec, Name, NamePattern, SpecError,
-    agents::spec_validation, name_prefix,
+    agents::spec_validation,
     encoding::{named::named, schema::text_schema},
+    name_prefix,
 };
 
 /// The subscriptions of one agent or inbox at most, and the entries of each list of [`Allow`].

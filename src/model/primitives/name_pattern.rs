@@ -22,6 +22,11 @@ pub struct NamePatternError(String);
 pub struct NamePattern(SmolStr);
 
 impl NamePattern {
+    /// The pattern as text.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Whether it is this name's.
     pub fn matches(&self, name: &Name) -> bool {
         match self.0.split_once('*') {

@@ -30,9 +30,10 @@ fn spread_keys(spec: &AgentSpec) -> Vec<&str> {
 }
 
 /// Whether the choice for an agent's replicas depends on more than a class knows.
-pub(super) fn is_particular(agent: &Agent) -> bool {
+pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
     let spec = &agent.spec;
     spec.strategy == Strategy::Affinity
+        || state.namespace_of(&spec.name).is_some()
         || !spread_keys(spec).is_empty()
         || spec.needs_new_runner()
         || !spec.depends_on.is_empty()
@@ -47,6 +48,8 @@ pub(in crate::plan) struct CandidateRank {
     /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
     crowd: [usize; 3],
     friends: Reverse<usize>,
+    /// A namespace fills the containers that it has before it closes another one to other namespaces.
+    claims_container: bool,
     lacks_bundles: bool,
     score: Score,
 }
@@ -56,6 +59,7 @@ pub(in crate::plan) struct Choice<'a> {
     state: &'a State,
     applicant: FeasibilityChecker<'a>,
     strategy: Strategy,
+    has_namespace: bool,
     crashed_in: Option<ContainerId>,
     /// The container that the replica has just left, which has its bundles.
     has_bundles: Option<ContainerId>,
@@ -78,6 +82,7 @@ impl<'a> Choice<'a> {
             state,
             applicant: FeasibilityChecker::of(state, agent),
             strategy: spec.strategy,
+            has_namespace: state.namespace_of(&spec.name).is_some(),
             crashed_in: crashed.map(|(_, container)| container),
             has_bundles: replica
                 .filter(|_| spec.bundles.is_some())
@@ -97,6 +102,7 @@ impl<'a> Choice<'a> {
             crashed_here: self.crashed_in == Some(container.id),
             crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
+            claims_container: self.has_namespace && self.state.awaits_tenant(container),
             lacks_bundles: self.has_bundles.is_some_and(|id| id != container.id),
             score: score(self.strategy, &Host::of(self.state, container)),
         })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     command::{Command, Rejection},
-    model::{AgentId, MAX_REPLICAS},
+    model::{AgentId, MAX_REPLICAS, Scope},
     plan::Planner,
     state::State,
 };
@@ -14,8 +14,18 @@ use crate::{
 /// # Errors
 /// The rejection that the command would get.
 pub fn dry_run(state: &State, command: &Command, agent: AgentId) -> Result<Arc<State>, Rejection> {
+    dry_run_in(state, &Scope::default(), command, agent)
+}
+
+/// Like [`dry_run`], for a token with this scope.
+pub(crate) fn dry_run_in(
+    state: &State,
+    scope: &Scope,
+    command: &Command,
+    agent: AgentId,
+) -> Result<Arc<State>, Rejection> {
     let mut state = Arc::new(state.clone());
-    Arc::make_mut(&mut state).simulate(command)?;
+    Arc::make_mut(&mut state).simulate_in(scope, command)?;
     // Each round places a replica at least.
     for _ in 0..MAX_REPLICAS {
         let Some(command) = Planner::of_agent(&state, agent)

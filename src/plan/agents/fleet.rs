@@ -17,7 +17,7 @@ use crate::{
     model::{Container, Resources, Strategy},
     state::{
         MemoryGroup, State,
-        fit::{self, Offer},
+        fit::{self, FilterFailure, Offer},
     },
 };
 
@@ -102,6 +102,10 @@ impl<'a> Fleet<'a> {
         };
         for container in state.containers(None) {
             match fit::open(container) {
+                // Classes hold only agents outside all namespaces.
+                Ok(()) if !state.admits_tenant(container.id, None) => {
+                    fleet.closed.add(FilterFailure::OtherNamespace);
+                }
                 Ok(()) => fleet.hosts.push(Host::of(state, container)),
                 Err(why) => fleet.closed.add(why),
             }

@@ -9,7 +9,7 @@
 //! A line that fits nowhere sleeps until a container has changed that could take one of it. Before that nobody in it
 //! is looked at: a plan costs what it places and what has changed, however many wait in vain.
 //!
-//! An agent that cares who else is there has a line of its own, and each of its replicas is placed by itself
+//! An agent that is in a namespace, or cares who else is there, has a line of its own, and each of its replicas is placed by itself
 //! ([`super::choice`]). Lines of a higher priority come first, and one that fits nowhere may displace others.
 
 use std::{
@@ -161,7 +161,7 @@ impl Planner {
             };
             plan.preemption = binding(state, id, container).map(|binding| Preemption { binding, victims });
         }
-        self.line(agent).sleeps = false;
+        self.line(state, agent).sleeps = false;
     }
 
     /// Places replicas one by one, each on a state that has those before it.
@@ -265,7 +265,10 @@ impl Planner {
 
     /// Brings the lines up to date, and wakes those that could get a container now.
     fn follow(&mut self, state: &Arc<State>) {
-        let Some(older) = self.seen.replace(state.clone()) else {
+        // A change of namespaces can move any agent to another line.
+        let older = self.seen.replace(state.clone());
+        let Some(older) = older.filter(|older| state.same_namespaces(older)) else {
+            self.lines.clear();
             let agents: BTreeSet<_> = state.pending().map(|(id, _)| id.agent).collect();
             return agents.into_iter().for_each(|id| self.enter(state, id));
         };
@@ -273,7 +276,7 @@ impl Planner {
         let agents_changed = !changes.agents.is_empty();
         for id in changes.agents {
             if let Some(agent) = older.agent(id)
-                && let Some(line) = self.lines.get_mut(&LineKey::of(agent))
+                && let Some(line) = self.lines.get_mut(&LineKey::of(&older, agent))
             {
                 for id in agent.replica_ids() {
                     line.replicas.remove(&id);
@@ -321,22 +324,22 @@ impl Planner {
         let Some(agent) = state.agent(id) else { return };
         let mut waiting = agent.replica_ids().filter(|id| state.is_pending(*id)).peekable();
         if waiting.peek().is_some() {
-            let line = self.line(agent);
+            let line = self.line(state, agent);
             line.replicas.extend(waiting);
             line.told = false;
             // The key of its own line does not tell all that it asks for.
-            line.sleeps &= !is_particular(agent);
+            line.sleeps &= !is_particular(state, agent);
         }
     }
 
-    fn line(&mut self, agent: &Agent) -> &mut Line {
-        self.lines.entry(LineKey::of(agent)).or_default()
+    fn line(&mut self, state: &State, agent: &Agent) -> &mut Line {
+        self.lines.entry(LineKey::of(state, agent)).or_default()
     }
 }
 
 impl LineKey {
-    fn of(agent: &Agent) -> Self {
-        let own = is_particular(agent).then_some(agent.id);
+    fn of(state: &State, agent: &Agent) -> Self {
+        let own = is_particular(state, agent).then_some(agent.id);
         Self {
             tier: Tier {
                 priority: Reverse(agent.spec.priority),

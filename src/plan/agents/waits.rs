@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::filter_summary::FilterSummary;
 use crate::{
-    model::{Agent, MAX_REPLICAS, text::sanitize},
+    model::{Agent, MAX_REPLICAS, NamespaceName, text::sanitize},
     state::{
         State,
         fit::{FeasibilityChecker, Needs},
@@ -40,7 +40,7 @@ pub enum Wait {
 #[derive(Debug)]
 pub struct Waits<'a> {
     state: &'a State,
-    known: BTreeMap<Needs<'a>, Wait>,
+    known: BTreeMap<(Needs<'a>, Option<&'a NamespaceName>), Wait>,
     spent: usize,
 }
 
@@ -61,7 +61,8 @@ impl<'a> Waits<'a> {
             + spec.ports.len()
             + spec.depends_on.len()
             + usize::from(spec.container.is_some() || spec.image.is_some() && spec.replicas > 1);
-        let shared = (company == 0).then(|| Needs::of(spec));
+        let namespace = self.state.namespace_of(&spec.name).map(|one| &one.name);
+        let shared = (company == 0).then(|| (Needs::of(spec), namespace));
         if let Some(known) = shared.and_then(|needs| self.known.get(&needs)) {
             return known.clone();
         }

@@ -14,7 +14,8 @@ use smol_str::SmolStr;
 
 use crate::{
     command::{
-        AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal, Selection, SsoCommand,
+        AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal,
+        Selection, SsoCommand,
     },
     model::{Name, Revision, Role, Timestamp},
     state::{
@@ -66,7 +67,11 @@ impl Audit {
         let now = record.at;
         let kept = match command {
             // Operators may ask for some of it, and as often as they like.
-            Command::Cluster(_) | Command::Engine(_) | Command::Pool(_) | Command::Namespace(_) | Command::Sso(SsoCommand::PutRule { .. } | SsoCommand::DeleteRule { .. })
+            Command::Cluster(_)
+            | Command::Engine(_)
+            | Command::Pool(_)
+            | Command::Namespace(_)
+            | Command::Sso(SsoCommand::PutRule { .. } | SsoCommand::DeleteRule { .. })
                 if record.role != Some(Role::Operator) =>
             {
                 &mut self.cluster
@@ -126,7 +131,8 @@ impl State {
             .or_else(|| self.name_of_object(&proposal.command));
         let (object, name) = match &proposal.command {
             Command::Hub(HubCommand::Resend(numbers) | HubCommand::Purge(numbers)) if self.is_v2() => {
-                self.describe_dead_letters(numbers)
+                let scope = proposal.by.scope().cloned().unwrap_or_default();
+                self.describe_dead_letters(&self.own_dead_letters(&scope, numbers))
             }
             Command::Agent(AgentCommand::Emergency(EmergencyCommand::Stop { selector, reason, .. })) => {
                 let repeated = self.repeated_stop(selector, reason);

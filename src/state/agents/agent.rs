@@ -95,6 +95,7 @@ impl State {
         self.check_bundles(spec)?;
         self.check_image(spec)?;
         self.check_expose(spec)?;
+        self.check_agent_quota(None, spec)?;
         self.mark_deployed(spec);
         self.put_agent(Agent {
             id,
@@ -201,6 +202,7 @@ impl State {
         if let Some(known) = self.agents.get(&id) {
             let mut agent = (**known).clone();
             self.index.forget_agent(&agent);
+            self.uncount_agent(&agent);
             change(&mut agent);
             self.put_agent(agent);
         }
@@ -210,6 +212,7 @@ impl State {
         agent.version = self.revision;
         self.follow_schedule(&mut agent);
         self.index.note_agent(&agent);
+        self.count_agent(&agent);
         let replicas = agent.replica_ids();
         let agent = Arc::new(agent);
         self.written.agents.push(agent.id);
@@ -224,9 +227,14 @@ impl State {
         self.drop_mailboxes(id);
         self.drop_key_store(id);
         self.drop_hold(id);
+        // Its namespace cannot be looked up any more when the checkpoints are dropped.
+        if !self.namespaces.is_empty() {
+            self.count_data(id, self.checkpoint_bytes(id), 0);
+        }
         if let Some(old) = self.agents.remove(&id) {
             self.written.agents.push(id);
             self.index.forget_agent(&old);
+            self.uncount_agent(&old);
             self.drop_checkpoints(id);
             old.replica_ids().for_each(|id| self.note_replica(id));
         }

@@ -10,7 +10,7 @@ pub(super) mod placement;
 mod prefetch;
 pub(super) mod replica;
 mod report;
-mod rollback;
+pub(super) mod rollback;
 mod rollout;
 mod runs;
 pub(super) mod shared_memory;

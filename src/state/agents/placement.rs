@@ -62,6 +62,7 @@ impl State {
     ) -> PlacementId {
         let (id, acts) = (self.next_placement, role == PlacementRole::Active);
         self.next_placement.0 += 1;
+        self.claim_container(replica.agent, container);
         self.put_placement(Placement {
             id,
             replica,
@@ -114,8 +115,13 @@ impl State {
             let victim = victim.filter(|one| one.container == binding.container && tried.yields(one, spec));
             let victim = victim.ok_or_else(outdated)?;
             let displaced = Some(self.revision);
+            let theirs = self.agent(victim.replica.agent);
+            let namespace = theirs.and_then(|agent| self.namespace_of(&agent.spec.name));
             let told = if tried.hands_over(&victim) {
                 (*victim).clone()
+            } else if namespace.is_some_and(|one| !one.name.owns(&spec.name)) {
+                // The victim's namespace can read the reason, and must not learn a foreign name.
+                leaving(&victim, self.reasons().preempted())
             } else {
                 leaving(&victim, &reason)
             };

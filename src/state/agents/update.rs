@@ -130,7 +130,8 @@ impl State {
         }
         self.check_replica_count(spec)?;
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;
-        self.room_for_spec(0, spec.bytes())
+        self.room_for_spec(0, spec.bytes())?;
+        self.check_agent_quota(Some(&*known.spec), spec)
     }
 
     /// Makes a spec the next generation.

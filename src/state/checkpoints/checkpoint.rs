@@ -61,6 +61,9 @@ impl State {
             ));
         }
         self.room_for_checkpoint(replica, blob, quota)?;
+        if let Some(agent) = self.agent(replica.agent).filter(|_| !self.is_last_save(replica)) {
+            self.check_blob_quota(&agent.spec.name, self.freed_by_next(replica), blob.weight())?;
+        }
         if writer.is_none() {
             // The operator's later choice wins.
             self.take_restore(replica);
@@ -159,13 +162,24 @@ impl State {
     /// # Errors
     /// `Quota`.
     pub fn room_for_checkpoint(&self, replica: ReplicaId, blob: Blob, quota: u64) -> Result<(), Rejection> {
-        let weight = |all: &[Checkpoint]| self.unchunked(replica, all).map(Blob::weight).sum::<u64>();
-        let freed = weight(self.checkpoints(replica)) - weight(&self.outliving_next(replica));
+        let freed = self.freed_by_next(replica);
         let total = self.index.blob_bytes - freed + blob.weight();
         if blob.weight() <= freed || self.fits_quota(total, quota) {
             return Ok(());
         }
         Err(over_quota(total, quota))
+    }
+
+    /// The size of the checkpoints that a replica's next one replaces.
+    fn freed_by_next(&self, replica: ReplicaId) -> u64 {
+        let weight = |all: &[Checkpoint]| self.unchunked(replica, all).map(Blob::weight).sum::<u64>();
+        weight(self.checkpoints(replica)) - weight(&self.outliving_next(replica))
+    }
+
+    /// Whether a replica's process is being stopped or moved, so that it cannot save again later.
+    fn is_last_save(&self, replica: ReplicaId) -> bool {
+        self.active(replica)
+            .is_some_and(|one| !self.shall_run(one) || self.index.moving.contains_key(&replica))
     }
 
     /// Checks that `bytes` more fit into the quota.
@@ -219,9 +233,9 @@ impl State {
     pub(super) fn change_blobs_of(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Self)) {
         let before = self.blobs_of(replica);
         change(self);
-        self.blobs_of(replica)
-            .into_iter()
-            .for_each(|blob| self.index.note_blob(blob));
+        let after = self.blobs_of(replica);
+        self.count_data(replica.agent, weight_of(&before), weight_of(&after));
+        after.into_iter().for_each(|blob| self.index.note_blob(blob));
         before.into_iter().for_each(|blob| self.index.forget_blob(blob));
     }
 
@@ -248,15 +262,25 @@ impl State {
         self.drop_unsaved(agent);
         self.restore_points.remove(&agent);
         self.set_restores(agent, Vec::new());
+        for replica in self.replicas_with_blobs(agent) {
+            self.change_blobs_of(replica, |state| state.set_checkpoints(replica, Arc::default()));
+        }
+    }
+
+    /// The size of an agent's checkpoints and of its unfinished saves.
+    pub(in crate::state) fn checkpoint_bytes(&self, agent: AgentId) -> u64 {
+        let replicas = self.replicas_with_blobs(agent).into_iter();
+        replicas.map(|replica| weight_of(&self.blobs_of(replica))).sum()
+    }
+
+    fn replicas_with_blobs(&self, agent: AgentId) -> BTreeSet<ReplicaId> {
         let key = |ordinal| (ReplicaId { agent, ordinal }, 0);
         let staging = self
             .chunks
             .range(key(0)..key(u32::MAX))
             .map(|((replica, _), _)| *replica);
         let saved = self.checkpoints_of(agent).map(|(replica, _)| replica);
-        for replica in saved.chain(staging).collect::<BTreeSet<_>>() {
-            self.change_blobs_of(replica, |state| state.set_checkpoints(replica, Arc::default()));
-        }
+        saved.chain(staging).collect()
     }
 
     /// The latest checkpoint of a replica.
@@ -295,6 +319,10 @@ impl State {
     pub fn collected(&self) -> Revision {
         self.collected
     }
+}
+
+fn weight_of(blobs: &[Blob]) -> u64 {
+    blobs.iter().map(|blob| blob.weight()).sum()
 }
 
 fn no_replica(replica: ReplicaId) -> Rejection {

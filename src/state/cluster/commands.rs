@@ -45,7 +45,7 @@ impl State {
             ClusterCommand::TrustCa { fingerprint, version } => self.trust_ca(*fingerprint, *version),
             ClusterCommand::DropEndedCas { version } => self.drop_ended_cas(*version),
             ClusterCommand::CreateToken(token) => {
-                room(self.tokens.len(), MAX_TOKENS, ObjectKind::Token)?;
+                room(self.static_token_count(), MAX_TOKENS, ObjectKind::Token)?;
                 let taken = self.tokens.contains_key(&token.id)
                     || self.tokens.values().any(|other| other.name == token.name);
                 if taken {
@@ -54,6 +54,7 @@ impl State {
                         name: token.name.to_string(),
                     });
                 }
+                self.check_token_scope(token)?;
                 self.insert_token(token);
                 Ok(Outcome::TokenCreated(token.id))
             }

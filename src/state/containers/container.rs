@@ -391,6 +391,7 @@ impl State {
         self.drop_adoption_token(old, None);
         self.containers.remove(&old.id);
         self.runner_pins.remove(&old.id);
+        self.tenants.remove(&old.id);
     }
 
     /// A container by id.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::{
     command::{Outcome, Precondition, Rejection},
     model::{
-        Agent, AgentSpec, ContainerSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES,
+        Agent, AgentId, AgentSpec, ContainerSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES,
         ONE_WRITER, Pool, PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key,
         sha256_of, split_image_key,
     },
@@ -302,9 +302,16 @@ impl State {
             } else {
                 return None;
             };
+            // All agents of the image show this text, also those of other namespaces.
+            let namespace = |id: &AgentId| Some(&self.namespace_of(&self.agent(*id)?.spec.name)?.name);
+            let own = namespace(id);
+            let agent = match self.namespaces.is_empty() || users.iter().all(|other| namespace(other) == own)
+            {
+                true => format!("agent `{}`", spec.name),
+                false => "an agent".to_owned(),
+            };
             Some(format!(
-                "agent `{}` needs more than the image policy's limit of {limit} per container",
-                spec.name
+                "{agent} needs more than the image policy's limit of {limit} per container"
             ))
         })
     }

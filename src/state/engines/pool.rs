@@ -258,10 +258,11 @@ impl State {
                 pool.reason = bounded(reason);
             }
             PoolStep::Retire { number, idle, reason } => {
-                let is_empty = self
-                    .pool_container(pool, *number)
-                    .is_none_or(|one| self.is_idle(one.id));
-                let is_spare = is_empty && pool.staying().count() > pool.spec.min as usize;
+                let record = self.pool_container(pool, *number);
+                let is_empty = record.is_none_or(|one| self.is_idle(one.id));
+                // Within `min`, a container may still have to make room for another namespace.
+                let has_tenant = record.is_some_and(|one| self.has_tenant(one.id));
+                let is_spare = is_empty && (has_tenant || pool.staying().count() > pool.spec.min as usize);
                 holds(pool.members.contains_key(number) && (is_spare || !idle))?;
                 // A prepared container cannot take the replica before this one is gone.
                 let within = self

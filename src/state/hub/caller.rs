@@ -7,7 +7,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::{
     model::{
-        Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, PlacementRole, ReplicaId, Revision,
+        Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, PlacementRole, ReplicaId, Revision, Scope,
         hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
     },
     state::State,
@@ -74,13 +74,17 @@ pub struct ResolvedCaller {
     pub(super) holder: Holder,
     /// The key on whose behalf the caller sends, within a commit.
     pub(super) key: Option<Key>,
+    /// Within a commit, the size that the messages of the caller's namespace had before it.
+    pub(super) allowance: u64,
+    /// The namespaces of an operator's token.
+    pub(super) scope: Scope,
 }
 
 impl ResolvedCaller {
-    /// Checks its policy. That comes before any name is looked up, so an agent does not learn who else there is.
+    /// Checks the caller's policy or scope. This precedes any lookup, so the result does not reveal which names exist.
     ///
     /// # Errors
-    /// `Forbidden`.
+    /// `Forbidden`, or `NotFound` for an agent or an inbox outside the scope.
     pub fn may_send(&self, to: &Address) -> Result<(), HubError> {
         let why = match (to, &self.spec) {
             (Address::Topic(topic), _) if topic.root() == CLUSTER_TOKEN => {
@@ -90,9 +94,23 @@ impl ResolvedCaller {
                 "agent `{}` may not send to `{to}`: add the address to `allow.send` in its spec",
                 spec.name
             ),
-            _ => return Ok(()),
+            _ if self.scope.covers_address(to) => return Ok(()),
+            (Address::Reply(_), _) => return Ok(()),
+            (Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _), _) => {
+                return Err(absent("agent", name));
+            }
+            (Address::Inbox(name), _) => return Err(absent("inbox", name)),
+            (Address::Topic(_) | Address::Container(_) | Address::All, _) => format!(
+                "`{to}` is outside the token's namespaces ({}): send to one of their agents, inboxes or topics",
+                self.scope
+            ),
         };
         Err(HubErrorKind::Forbidden.because(why))
+    }
+
+    /// The caller's name and [`Self::allowance`], if it is an agent.
+    pub(super) fn named_allowance(&self) -> Option<(&str, u64)> {
+        Some((self.spec.as_ref()?.name.as_str(), self.allowance))
     }
 }
 
@@ -153,6 +171,8 @@ impl State {
                         && (!agent.spec.keyed || self.spec_of(placement).is_some_and(|spec| spec.keyed)),
                     is_outgoing,
                     key: None,
+                    allowance: 0,
+                    scope: Scope::default(),
                     holder: Holder {
                         who: sender,
                         epoch: stamp.epoch,
@@ -163,21 +183,23 @@ impl State {
             }
             HubCaller::Operator { token, inbox } => {
                 let revoked = || HubErrorKind::Forbidden.because("the token was revoked");
-                let (name, sender) = (
-                    &self.token(*token).ok_or_else(revoked)?.name,
-                    Sender::Operator(*token),
-                );
+                let (known, sender) = (self.token(*token).ok_or_else(revoked)?, Sender::Operator(*token));
                 Ok(ResolvedCaller {
                     sender,
-                    from: format_smolstr!("operator:{name}"),
+                    from: format_smolstr!("operator:{}", known.name),
                     spec: None,
                     mailboxes: inbox
                         .iter()
-                        .map(|name| self.inbox(name))
+                        .map(|name| match known.namespaces.covers(name) {
+                            true => self.inbox(name),
+                            false => Err(absent("inbox", name)),
+                        })
                         .collect::<Result<_, _>>()?,
                     receives: true,
                     is_outgoing: false,
                     key: None,
+                    allowance: 0,
+                    scope: known.namespaces.clone(),
                     holder: Holder::without_process(sender),
                 })
             }
@@ -201,6 +223,8 @@ impl State {
             receives: false,
             is_outgoing: false,
             key: None,
+            allowance: 0,
+            scope: Scope::default(),
             holder: Holder::without_process(sender),
         })
     }

@@ -5,9 +5,12 @@
 
 use std::ops::{Add, Sub};
 
-use super::MAX_HUB_BYTES;
+use super::{HubTotals, MAX_HUB_BYTES};
 use crate::{
-    model::hub::{HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, Sender},
+    model::{
+        hub::{Address, HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, Sender},
+        name_prefix,
+    },
     state::State,
 };
 
@@ -64,6 +67,19 @@ impl FanOut {
 }
 
 impl State {
+    /// What the hub holds.
+    pub fn hub_totals(&self) -> HubTotals {
+        let index = &self.index.hub;
+        HubTotals {
+            counts: self.hub.counts,
+            waiting: index.waiting,
+            dead: index.dead,
+            bytes: index.waiting.bytes + index.dead.bytes + index.replies.bytes + index.purged.bytes,
+            subscriptions: index.subscribers.len(),
+            inboxes: index.inboxes,
+        }
+    }
+
     /// The policy of a mailbox, which need not exist yet.
     pub(super) fn policy_of(&self, id: &MailboxId) -> MailboxPolicy {
         if matches!(id, MailboxId::Replies(Sender::Webhook(_))) {
@@ -135,6 +151,15 @@ impl State {
                  for nearly empty mailboxes: run `quorate hub mailbox` to see their usage"
             ));
         };
+        // A subscriber with another prefix may be in a namespace that the sender must not learn of.
+        if let Address::Topic(topic) = &message.post.to
+            && !self.namespaces.is_empty()
+            && address.owner().map(name_prefix) != Some(name_prefix(topic.as_str()))
+        {
+            return HubErrorKind::MailboxFull.because(format!(
+                "no subscriber of topic `{topic}` has room for the message: try again later"
+            ));
+        }
         let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));
         let weight = message.post.weight();
         if weight > policy.max_bytes.into() {

@@ -91,6 +91,7 @@ impl State {
         let (is_first, address) = (!self.index.hub.dead_of.contains_key(id), dead.address.clone());
         self.merge_dead_firing(&mut dead);
         self.index.hub.note_dead(&dead);
+        self.count_dead_letter(&dead);
         self.dead_letters.insert(dead.number, Arc::new(dead));
         self.touch(ObjectKind::Mailbox);
         if is_first {
@@ -130,6 +131,7 @@ impl State {
     fn take_dead(&mut self, number: u64) -> Option<Arc<DeadLetter>> {
         let dead = self.dead_letters.remove(&number)?;
         self.index.hub.forget_dead(&dead);
+        self.uncount_dead_letter(&dead);
         self.forget_payload(&dead.message);
         self.touch(ObjectKind::Mailbox);
         Some(dead)

@@ -281,9 +281,11 @@ impl State {
             was_due.and_then(|due| index.due.remove(&(due, id.clone())));
             index.due.extend(mailbox.due().map(|due| (due, id.clone())));
         }
-        if is_replies && mailbox.usage().messages == 0 {
+        let left = mailbox.usage();
+        if is_replies && left.messages == 0 {
             self.mailboxes.remove(id);
         }
+        self.count_mailbox(id, used.bytes, left.bytes);
         self.touch(ObjectKind::Message);
         if let MailboxId::Agent(agent) | MailboxId::Replica(ReplicaId { agent, .. }) = id {
             self.index.sleep.recheck(*agent);
@@ -372,19 +374,6 @@ impl State {
         earlier.mailboxes.diff(&self.mailboxes).map(|item| match item {
             DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => id,
         })
-    }
-
-    /// What the hub holds.
-    pub fn hub_totals(&self) -> HubTotals {
-        let index = &self.index.hub;
-        HubTotals {
-            counts: self.hub.counts,
-            waiting: index.waiting,
-            dead: index.dead,
-            bytes: index.waiting.bytes + index.dead.bytes + index.replies.bytes + index.purged.bytes,
-            subscriptions: index.subscribers.len(),
-            inboxes: index.inboxes,
-        }
     }
 
     pub(super) fn index_hub(&self, index: &mut Index) {

@@ -99,10 +99,11 @@ impl State {
         if let Address::Reply(request) = post.to {
             self.request_for(&who, request)?;
         }
-        let (recipients, message) = (
+        let (mut recipients, message) = (
             self.recipients(&post.to)?,
             Message::of_cluster(0, self.now, post.clone()),
         );
+        self.remove_over_quota(&mut recipients, post, None)?;
         self.admit_to_key(&message)?;
         let fan_out = self.fan_out(&recipients);
         match recipients.first() {
@@ -120,8 +121,9 @@ impl State {
         work: &mut Work,
     ) -> Result<SendAck, HubError> {
         who.may_send(&post.to)?;
-        let recipients = self.recipients(&post.to)?;
+        let mut recipients = self.recipients(&post.to)?;
         work.spend(recipients.len().saturating_sub(1));
+        let over_quota = self.remove_over_quota(&mut recipients, post, who.named_allowance())?;
         let receipts_to = who.mailboxes.first().filter(|_| post.receipts).cloned();
         if post.receipts && receipts_to.is_none() {
             return Err(
@@ -145,11 +147,16 @@ impl State {
             .first()
             .into_iter()
             .for_each(|id| self.create_key(id, &post.to));
+        for id in &over_quota {
+            self.change_mailbox(id, |mailbox, _| mailbox.counts.refused += 1);
+            self.hub.counts.refused += 1;
+        }
         Ok(SendAck {
             id: post.id.clone(),
             number,
             recipients: taken,
-            refused,
+            // A message has at most `MAX_RECIPIENTS`.
+            refused: refused + over_quota.len() as u32,
             repeated: false,
         })
     }
@@ -205,6 +212,12 @@ impl State {
         let Some((to, address)) = to.and_then(|to| Some((to, self.address_of(to)?))) else {
             return;
         };
+        // A sender in a namespace must not learn the names of foreign subscribers.
+        let is_shown = |one: &&Address| {
+            let namespace = self.namespace_of_mailbox(to).filter(|_| of.post.to.fans_out());
+            namespace.is_none_or(|own| one.owner().is_some_and(|name| own.reaches(name)))
+        };
+        let mailbox = mailbox.filter(is_shown);
         let told = json!({"id": of.post.id, "mailbox": mailbox, "number": of.number, "reason": reason, "status": status});
         let post = OutgoingMessage {
             kind: MessageKind::Receipt,
@@ -227,7 +240,9 @@ impl State {
         let Some(to) = event.topic().map(Address::Topic) else {
             return;
         };
-        if let Some(recipients) = self.recipients(&to).ok().filter(|all| !all.is_empty()) {
+        let mut recipients = self.recipients(&to).unwrap_or_default();
+        recipients.retain(|id| self.may_receive_event(id, event));
+        if !recipients.is_empty() {
             self.announce(event.as_post(to), &recipients);
         }
     }

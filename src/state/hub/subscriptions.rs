@@ -67,6 +67,20 @@ impl State {
         all.map(|(pattern, id)| (pattern.as_str(), id))
     }
 
+    /// The pattern of each subscription, in order, from `first` on.
+    #[cfg(feature = "program")]
+    pub(in crate::state) fn subscribed_patterns<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let all = self
+            .index
+            .hub
+            .subscribers
+            .range((SmolStr::from(first), MailboxId::FIRST)..);
+        all.map(|(pattern, _)| pattern.as_str())
+    }
+
     /// What the agent of a caller subscribes to, or its inbox.
     pub fn subscriptions_of(&self, who: &ResolvedCaller) -> Vec<TopicPattern> {
         let mailbox = who.mailboxes.last().and_then(|id| self.mailbox(id));

@@ -222,6 +222,7 @@ impl State {
     pub(super) fn put_migration(&mut self, mut migration: Migration) {
         (migration.version, migration.stepped_at) = (self.revision, self.now);
         self.index.note_migration(&migration);
+        self.count_migration(&migration);
         self.migrations.insert(migration.id, Arc::new(migration));
     }
 
@@ -229,6 +230,7 @@ impl State {
         let oldest = self.migrations.values().find(|one| one.step.is_terminal());
         if let Some(oldest) = oldest.filter(|_| self.migrations.len() > KEPT).cloned() {
             self.migrations.remove(&oldest.id);
+            self.uncount_migration(&oldest);
             if self.index.last_migration.get(&oldest.replica) == Some(&oldest.id) {
                 self.index.last_migration.remove(&oldest.replica);
             }

@@ -7,10 +7,11 @@ use imbl::{OrdMap, OrdSet};
 use crate::{
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, HostName, InputKey, JoinTokenId, MigrationId,
-        Name, PlacementId, ReplicaId, Resources, Timestamp,
+        Name, NamespaceName, PlacementId, ReplicaId, Resources, Timestamp,
     },
     state::{
         ByState, State,
+        access::namespaces::Holdings,
         agents::{
             placement::{self, ByReplica},
             replica,
@@ -83,6 +84,8 @@ pub(in crate::state) struct Index {
     /// Containers with a drain that have not become empty.
     pub draining: DrainIndex,
     pub hub: HubIndex,
+    /// What each namespace holds.
+    pub namespaces: OrdMap<NamespaceName, Holdings>,
 }
 
 /// The placements in one container, and what they ask for together.
@@ -140,6 +143,7 @@ impl State {
         parts.for_each(|part| index.note_blob(*part));
         self.migrations.values().for_each(|one| index.note_migration(one));
         self.index_hub(&mut index);
+        index.namespaces = self.count_holdings(self.namespaces.keys(), &index.agent_names);
         index
     }
 }

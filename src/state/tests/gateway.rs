@@ -105,7 +105,9 @@ fn the_commands_keep_their_encoding_and_need_version_2() {
         hash: [7; 32],
         expires_at: None,
         version: 0,
-        namespaces: Default::default(), logs: false, identity: None,
+        namespaces: Default::default(),
+        logs: false,
+        identity: None,
         scope: Some(Box::new(CallerScope {
             agents: vec!["web-*".parse().unwrap()],
             rate: 100,

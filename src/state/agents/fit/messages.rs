@@ -30,6 +30,15 @@ impl fmt::Display for FilterFailure<'_> {
             Self::SameEngine => f.write_str(
                 "shares its engine with another replica, and a container is being created elsewhere",
             ),
+            Self::OutsideNamespace { selector } => {
+                write!(
+                    f,
+                    "does not match `{selector}`, which the agent's namespace requires"
+                )
+            }
+            Self::OtherNamespace => {
+                f.write_str("belongs to a pool, and is reserved for another namespace's agents")
+            }
             Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
@@ -75,6 +84,12 @@ impl FilterFailure<'_> {
                 "add a container elsewhere, run fewer replicas, or change `anti_affinity`"
             }
             Self::PortTaken { .. } => "add a container, run fewer replicas, or change the agent's `ports`",
+            Self::OutsideNamespace { .. } => {
+                "an admin can label a container for the namespace, or change its selector with `quorate namespace update`"
+            }
+            Self::OtherNamespace => {
+                "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
+            }
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
         }
@@ -109,6 +124,10 @@ impl FilterFailure<'_> {
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
             Self::SameEngine => format!("{n} {is} on the engine of another replica"),
+            Self::OutsideNamespace { selector } => {
+                format!("{n} {does} not match the namespace's `{selector}`")
+            }
+            Self::OtherNamespace => format!("{n} {is} reserved for another namespace"),
             Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {

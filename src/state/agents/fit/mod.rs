@@ -17,7 +17,7 @@ pub use super::topology_counts::TopologyCounts;
 use crate::{
     model::{
         Agent, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
-        HealthStatus, Name, Readiness, ReplicaId, Resources,
+        HealthStatus, Name, Namespace, Readiness, ReplicaId, Resources,
     },
     state::State,
 };
@@ -128,6 +128,13 @@ pub enum FilterFailure<'a> {
     },
     /// The container's engine has a replica of the agent already, and a container is being created on another engine.
     SameEngine,
+    /// The container does not match the `containers` of the agent's namespace.
+    OutsideNamespace {
+        /// That selector.
+        selector: &'a Constraints,
+    },
+    /// A pool created the container, and it has been used by another namespace, or by agents outside the agent's namespace.
+    OtherNamespace,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -142,6 +149,7 @@ pub struct FeasibilityChecker<'a> {
     awaited: Option<&'a Dependency>,
     /// The agent's replicas by engine, while the next one waits for a container on a further engine.
     crowded: Option<TopologyCounts<'a>>,
+    namespace: Option<&'a Namespace>,
 }
 
 impl<'a> FeasibilityChecker<'a> {
@@ -159,6 +167,7 @@ impl<'a> FeasibilityChecker<'a> {
             tie: None,
             service,
             awaited: state.unmet_dependency(agent),
+            namespace: state.namespace_of(&spec.name).map(|one| &**one),
             crowded: state
                 .awaits_further_engine(agent)
                 .then(|| TopologyCounts::of(state, &spec.name, "engine")),
@@ -196,6 +205,7 @@ impl<'a> FeasibilityChecker<'a> {
         if offer.container.reserved_service() != self.service.as_deref() {
             return Err(FilterFailure::OtherService);
         }
+        self.namespace_selector(offer.container)?;
         left(needs, offer)?;
         let capabilities = &offer.container.capabilities;
         if self.spec.needs_new_runner() && capabilities.has_old_runner() {
@@ -208,7 +218,27 @@ impl<'a> FeasibilityChecker<'a> {
         self.ports(offer.container)?;
         match &self.crowded {
             Some(replicas) if replicas.near(offer.container) > 0 => Err(FilterFailure::SameEngine),
+            _ => self.tenant(offer.container),
+        }
+    }
+
+    /// Neither filter of namespaces applies to a tied replica, which has no other container.
+    fn namespace_selector(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
+        let namespace = self.namespace.filter(|_| self.tie.is_none());
+        match namespace.map(|one| &one.spec.containers) {
+            Some(selector) if selector.failing(|key| container.fact(key)).is_some() => {
+                Err(FilterFailure::OutsideNamespace { selector })
+            }
             _ => Ok(()),
+        }
+    }
+
+    /// This is the last filter, so its failure means that a new container of the same pool would fit.
+    fn tenant(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
+        let namespace = self.namespace.map(|one| &one.name);
+        match self.tie.is_some() || self.state.admits_tenant(container.id, namespace) {
+            true => Ok(()),
+            false => Err(FilterFailure::OtherNamespace),
         }
     }
 

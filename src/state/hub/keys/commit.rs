@@ -103,6 +103,7 @@ impl State {
 
         // Whether all messages fit shows only when they are sent. Nothing else can fail from here on.
         let before = (!commit.send.is_empty()).then(|| self.clone());
+        let allowance = self.namespace_mailbox_bytes(&agent.spec.name);
         let number = self.next_number();
         let replied: BTreeSet<_> = commit.replied().collect();
         let acks: Vec<_> = commit
@@ -119,7 +120,7 @@ impl State {
             Some(state) => store.put(&owner, stamp, state),
             None => store.renew(&owner, stamp),
         });
-        let sent = match self.send_committed(who, (&agent, &owner), commit, work) {
+        let sent = match self.send_committed(who, (&agent, &owner), commit, allowance, work) {
             Ok(sent) => sent,
             Err(refusal) => {
                 before.into_iter().for_each(|before| *self = before);
@@ -235,6 +236,7 @@ impl State {
         who: &ResolvedCaller,
         (agent, owner): (&Agent, &StateOwner),
         commit: &Commit,
+        allowance: u64,
         work: &mut Work,
     ) -> Result<Vec<SendAck>, HubError> {
         let (mut sent, mut recipients) = (Vec::with_capacity(commit.send.len()), 0);
@@ -244,6 +246,7 @@ impl State {
         let sender = ResolvedCaller {
             from: owner.address(&agent.spec.name).to_smolstr(),
             key: owner.key().cloned(),
+            allowance,
             ..who.clone()
         };
         for post in &commit.send {

@@ -81,6 +81,8 @@ impl State {
             index.wakes.extend(store.wake().map(|wake| (wake, agent)));
         }
         let (added, emptied) = store.take_pack_changes();
+        let bytes = store.usage().bytes;
+        self.count_data(agent, used.bytes, bytes);
         added.iter().for_each(|pack| self.index.note_blob(*pack));
         emptied.iter().for_each(|pack| self.index.forget_blob(*pack));
         if !(added.is_empty() && emptied.is_empty()) {
@@ -108,6 +110,7 @@ impl State {
         let Some(store) = self.key_stores.remove(&agent) else {
             return;
         };
+        self.count_data(agent, store.usage().bytes, 0);
         let index = &mut self.index.hub.keys;
         index.usage = index.usage - store.usage();
         store.wake().and_then(|wake| index.wakes.remove(&(wake, agent)));
@@ -170,6 +173,8 @@ impl State {
                 )));
             }
         }
+        self.check_blob_quota(&agent.spec.name, old.bytes, new.bytes)
+            .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
         if new.memory > old.memory && all.memory > MAX_KEY_MEMORY {
             return Err(HubErrorKind::Quota.because(format!(
                 "the keys and timers of all agents are limited to {MAX_KEY_MEMORY} bytes of memory: delete some, or set `keys.expire_seconds`"

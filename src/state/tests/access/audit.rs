@@ -56,7 +56,10 @@ fn token_of(id: u64, role: Role) -> Command {
         hash: [0; 32],
         expires_at: None,
         version: 0,
-        scope: None, namespaces: Default::default(), logs: false, identity: None,
+        scope: None,
+        namespaces: Default::default(),
+        logs: false,
+        identity: None,
     }))
 }
 

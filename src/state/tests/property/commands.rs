@@ -396,7 +396,10 @@ pub(in crate::state::tests) fn api_token(n: u64, admin: bool) -> Token {
         hash: [1; 32],
         expires_at: (n > 3).then_some(Timestamp(n)),
         version: 0,
-        scope: None, namespaces: Default::default(), logs: false, identity: None,
+        scope: None,
+        namespaces: Default::default(),
+        logs: false,
+        identity: None,
     }
 }
 

@@ -9,5 +9,6 @@ mod key_commands;
 mod keys;
 pub(super) mod migration_commands;
 pub(super) mod migrations;
+mod namespaces;
 mod outcomes;
 pub(super) mod sampling;

@@ -155,6 +155,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Cluster(U::ChangeSettings { .. } | U::ResealSystemSecret { .. }) => COMMANDS,
         // Not generated: its encoding is tested in `cluster/backups.rs`.
         Command::Cluster(U::Backup(_)) => COMMANDS,
+        // Their generators and their encoding are in `property/namespaces.rs`.
+        Command::Namespace(_) | Command::Sso(_) => COMMANDS,
         // Of the next version.
         #[cfg(feature = "planted")]
         Command::Cluster(U::Newer(_)) => COMMANDS,
@@ -219,6 +221,7 @@ fn outcomes() -> Vec<Outcome> {
             version: 19,
             created: true,
         },
+        Outcome::Put { created: true },
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -243,6 +246,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::EmergencyStopped { .. } => 19,
         Outcome::EmergencyResumed { .. } => 20,
         Outcome::StatePut { .. } => 21,
+        Outcome::Put { .. } => 22,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all
@@ -262,6 +266,8 @@ fn rejections() -> Vec<Rejection> {
         Rejection::Refused(String::new()),
         Rejection::Quota("\u{e9}".into()),
         Rejection::KeyReused,
+        Rejection::Missing("what".into()),
+        Rejection::Forbidden("why".into()),
     ];
     let number = |rejection: &Rejection| match rejection {
         Rejection::NotFound { .. } => 0,
@@ -271,6 +277,8 @@ fn rejections() -> Vec<Rejection> {
         Rejection::Refused(_) => 4,
         Rejection::Quota(_) => 5,
         Rejection::KeyReused => 6,
+        Rejection::Missing(_) => 7,
+        Rejection::Forbidden(_) => 8,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all

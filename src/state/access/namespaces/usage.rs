@@ -1,0 +1,251 @@
+//! The index of what each namespace holds.
+//!
+//! It has an entry for each namespace that exists, so the hooks in this file do nothing for other names. A new namespace counts the
+//! existing objects once, in the same way as a snapshot that is loaded.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{Upload, owned};
+use crate::{
+    model::{
+        Agent, AgentId, AgentSpec, Bundle, BundleId, Migration, MigrationId, Name, NamespaceName,
+        NamespaceUsage,
+        hub::{DeadLetter, MailboxId},
+        name_prefix,
+    },
+    state::{Mailbox, State, bundles::pinned_by},
+};
+
+/// What one namespace holds.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(in crate::state) struct Holdings {
+    pub(super) usage: NamespaceUsage,
+    /// The bundles that count against its quota: those of its agents' generations, and its uploads that await a deploy.
+    pub(super) bundles: OrdMap<BundleId, HeldBundle>,
+    pub(super) dead_letters: OrdSet<u64>,
+    pub(super) migrations: OrdSet<MigrationId>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct HeldBundle {
+    /// How often the generations of the namespace's agents name it.
+    pub(super) pins: u64,
+    /// The size that is counted.
+    pub(super) bytes: u64,
+}
+
+/// Adds to a total or subtracts from it. It wraps around, so that a subtraction always undoes an addition.
+type Step = fn(u64, u64) -> u64;
+
+/// The tables that decide whether a bundle counts, and with which size.
+type BundleTables<'a> = (
+    &'a OrdMap<BundleId, Arc<Bundle>>,
+    &'a OrdMap<BundleId, Arc<Upload>>,
+);
+
+/// The usage of one agent, without its data.
+pub(super) fn usage_of(spec: &AgentSpec) -> NamespaceUsage {
+    let replicas = u64::from(spec.replicas);
+    NamespaceUsage {
+        agents: 1,
+        replicas,
+        cpu_millis: spec.resources.cpu_millis.saturating_mul(replicas),
+        memory_bytes: spec.resources.memory_bytes.saturating_mul(replicas),
+        ..NamespaceUsage::default()
+    }
+}
+
+impl Holdings {
+    fn count_agent(&mut self, agent: &Agent, step: Step, tables: BundleTables<'_>) {
+        let (total, own) = (&mut self.usage, usage_of(&agent.spec));
+        total.agents = step(total.agents, own.agents);
+        total.replicas = step(total.replicas, own.replicas);
+        total.cpu_millis = step(total.cpu_millis, own.cpu_millis);
+        total.memory_bytes = step(total.memory_bytes, own.memory_bytes);
+        for id in pinned_by(agent) {
+            self.count_bundle(name_prefix(&agent.spec.name), id, |pins| step(pins, 1), tables);
+        }
+    }
+
+    /// Changes the number of a bundle's pins, and counts the bundle again.
+    fn count_bundle(
+        &mut self,
+        namespace: &str,
+        id: BundleId,
+        change: impl FnOnce(u64) -> u64,
+        (bundles, uploads): BundleTables<'_>,
+    ) {
+        let old = self.bundles.remove(&id).unwrap_or_default();
+        self.usage.blob_bytes -= old.bytes;
+        let payer = uploads.get(&id).and_then(|upload| upload.payer.as_ref());
+        let pins = change(old.pins);
+        if pins > 0 || payer.is_some_and(|payer| payer.as_str() == namespace) {
+            let bytes = bundles.get(&id).map_or(0, |bundle| bundle.bytes);
+            self.usage.blob_bytes += bytes;
+            self.bundles.insert(id, HeldBundle { pins, bytes });
+        }
+    }
+
+    fn add_dead_letter(&mut self, dead: &DeadLetter) {
+        self.usage.mailbox_bytes += dead.message.post.weight();
+        self.dead_letters.insert(dead.number);
+    }
+}
+
+/// The holdings of the namespace that owns a name.
+fn entry<'a>(all: &'a mut OrdMap<NamespaceName, Holdings>, name: &str) -> Option<&'a mut Holdings> {
+    // `get_mut` copies shared nodes even if the key is absent.
+    if all.is_empty() || !all.contains_key(name_prefix(name)) {
+        return None;
+    }
+    all.get_mut(name_prefix(name))
+}
+
+impl State {
+    /// The holdings of the namespace that owns a name.
+    pub(super) fn holdings(&self, name: &str) -> Option<&Holdings> {
+        self.index.namespaces.get(name_prefix(name))
+    }
+
+    /// The size of the messages of the namespace that owns a name, or zero if there is none.
+    pub(in crate::state) fn namespace_mailbox_bytes(&self, name: &str) -> u64 {
+        self.holdings(name).map_or(0, |held| held.usage.mailbox_bytes)
+    }
+
+    pub(in crate::state) fn count_agent(&mut self, agent: &Agent) {
+        if let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name) {
+            held.count_agent(agent, u64::wrapping_add, (&self.bundles, &self.uploads));
+        }
+    }
+
+    pub(in crate::state) fn uncount_agent(&mut self, agent: &Agent) {
+        if let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name) {
+            held.count_agent(agent, u64::wrapping_sub, (&self.bundles, &self.uploads));
+        }
+    }
+
+    /// Counts a change in the size of an agent's checkpoints or states. It does nothing once the agent is deleted.
+    pub(in crate::state) fn count_data(&mut self, agent: AgentId, before: u64, after: u64) {
+        if before != after
+            && !self.namespaces.is_empty()
+            && let Some(agent) = self.agents.get(&agent)
+            && let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name)
+        {
+            held.usage.blob_bytes = held.usage.blob_bytes + after - before;
+        }
+    }
+
+    /// Counts a change in the size of a mailbox.
+    pub(in crate::state) fn count_mailbox(&mut self, id: &MailboxId, before: u64, after: u64) {
+        if before != after
+            && let Some(name) = self.namespace_of_mailbox(id).map(|one| one.name.clone())
+            && let Some(held) = self.index.namespaces.get_mut(&name)
+        {
+            held.usage.mailbox_bytes = held.usage.mailbox_bytes + after - before;
+        }
+    }
+
+    pub(in crate::state) fn count_dead_letter(&mut self, dead: &DeadLetter) {
+        if let Some(name) = dead.address.owner()
+            && let Some(held) = entry(&mut self.index.namespaces, name)
+        {
+            held.add_dead_letter(dead);
+        }
+    }
+
+    pub(in crate::state) fn uncount_dead_letter(&mut self, dead: &DeadLetter) {
+        if let Some(name) = dead.address.owner()
+            && let Some(held) = entry(&mut self.index.namespaces, name)
+        {
+            held.usage.mailbox_bytes -= dead.message.post.weight();
+            held.dead_letters.remove(&dead.number);
+        }
+    }
+
+    pub(in crate::state) fn count_migration(&mut self, migration: &Migration) {
+        if let Some(held) = entry(&mut self.index.namespaces, &migration.agent) {
+            held.migrations.insert(migration.id);
+        }
+    }
+
+    pub(in crate::state) fn uncount_migration(&mut self, migration: &Migration) {
+        if let Some(held) = entry(&mut self.index.namespaces, &migration.agent) {
+            held.migrations.remove(&migration.id);
+        }
+    }
+
+    /// Counts a bundle again after its size, its payer or its existence has changed.
+    pub(in crate::state) fn recount_bundle(&mut self, id: BundleId) {
+        let all = self.index.namespaces.iter();
+        let holders = all.filter(|(_, held)| held.bundles.contains_key(&id));
+        let mut names: Vec<NamespaceName> = holders.map(|(name, _)| name.clone()).collect();
+        names.extend(self.uploads.get(&id).and_then(|upload| upload.payer.clone()));
+        for name in names {
+            if let Some(held) = self.index.namespaces.get_mut(&name) {
+                held.count_bundle(name.as_str(), id, |pins| pins, (&self.bundles, &self.uploads));
+            }
+        }
+    }
+
+    /// Counts what some namespaces hold, from the tables. `agents` is the index of names, which the state lacks while it is loaded.
+    pub(in crate::state) fn count_holdings<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a NamespaceName>,
+        agents: &OrdMap<Name, AgentId>,
+    ) -> OrdMap<NamespaceName, Holdings> {
+        let mut all = OrdMap::new();
+        for name in names {
+            all.insert(name.clone(), self.count_agents_and_inboxes(name, agents));
+        }
+        if all.is_empty() {
+            return all;
+        }
+        for dead in self.dead_letters.values() {
+            if let Some(name) = dead.address.owner()
+                && let Some(held) = entry(&mut all, name)
+            {
+                held.add_dead_letter(dead);
+            }
+        }
+        for migration in self.migrations.values() {
+            if let Some(held) = entry(&mut all, &migration.agent) {
+                held.migrations.insert(migration.id);
+            }
+        }
+        for (id, upload) in &self.uploads {
+            if let Some(payer) = &upload.payer
+                && let Some(held) = entry(&mut all, payer.as_str())
+            {
+                held.count_bundle(payer.as_str(), *id, |pins| pins, (&self.bundles, &self.uploads));
+            }
+        }
+        all
+    }
+
+    fn count_agents_and_inboxes(&self, name: &NamespaceName, agents: &OrdMap<Name, AgentId>) -> Holdings {
+        let mut held = Holdings::default();
+        for agent in owned(agents, name, None).filter_map(|(_, id)| self.agents.get(id)) {
+            held.count_agent(agent, u64::wrapping_add, (&self.bundles, &self.uploads));
+            let states = self.key_store(agent.id).map_or(0, |store| store.usage().bytes);
+            held.usage.blob_bytes += states + self.checkpoint_bytes(agent.id);
+            for (_, mailbox) in self.mailboxes_of(agent.id) {
+                held.usage.mailbox_bytes += mailbox.usage().bytes;
+            }
+        }
+        for (_, inbox) in self.inboxes_of(name) {
+            held.usage.mailbox_bytes += inbox.usage().bytes;
+        }
+        held
+    }
+
+    /// The inboxes with a namespace's prefix, by name.
+    pub(super) fn inboxes_of<'a>(
+        &'a self,
+        namespace: &'a NamespaceName,
+    ) -> impl Iterator<Item = (&'a MailboxId, &'a Arc<Mailbox>)> {
+        let rest = self.mailboxes(MailboxId::Inbox(namespace.as_name().clone()));
+        rest.take_while(move |(id, _)| matches!(id, MailboxId::Inbox(name) if namespace.owns(name)))
+    }
+}
