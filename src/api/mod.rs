@@ -60,12 +60,14 @@ pub use self::{
 pub use crate::api_types as types;
 pub use crate::http::{Hosts, Limits, Transport};
 use crate::{
+    admission::SourceRates,
     blobs::Blobs,
     cache::Reader,
     consensus::{Consensus, SharedRead},
     engine::EngineAccess,
     http::rate::Rates,
     hub::Hub,
+    oidc::Verifier,
     peers::Peers,
     probe::Prober,
     security::{Credentials, Keyring},
@@ -128,6 +130,9 @@ struct Shared {
     probe: SharedRead,
     verified: TokenCache,
     sign_in_codes: SignInCodes,
+    verifier: Verifier,
+    /// The attempts to exchange a JWT, by source address.
+    sso_attempts: SourceRates,
     /// Whether the API is served over TLS.
     is_secure: bool,
     rates: Rates,
@@ -166,6 +171,7 @@ impl App {
     fn new(
         deps: Deps,
         gateway: GatewayStatus,
+        verifier: Verifier,
         limits: Limits,
         is_secure: bool,
         openapi: Bytes,
@@ -177,6 +183,8 @@ impl App {
             gateway: gateway.answer_peers(&deps.peers),
             roll_call: MemberStatusPoller::start(deps.clone()),
             sign_in_codes: SignInCodes::start(deps.peers.clone()),
+            verifier,
+            sso_attempts: SourceRates::new(access::sso::ATTEMPTS.0, access::sso::ATTEMPTS.1),
             is_secure,
             scanner: cluster::queries::Scanner::default(),
             consensus: deps.consensus,
@@ -255,6 +263,10 @@ impl App {
 
     fn verified(&self) -> &TokenCache {
         &self.0.verified
+    }
+
+    fn verifier(&self) -> &Verifier {
+        &self.0.verifier
     }
 
     fn rates(&self) -> &Rates {

@@ -1,18 +1,25 @@
-//! Client methods for tokens, the certificate authority and the audit log.
+//! Client methods for tokens, single sign-on, the certificate authority and the audit log.
+
+use std::time::Duration;
 
 use reqwest::Method;
 
 use super::{
-    AuditFilter, Client, ClientError, Page,
+    AuditFilter, Client, ClientError, Condition, Page,
     request::send::Outgoing,
     resources::at,
     types::{
         AuditView, BrowserTokenRequest, CaCertificate, Changed, Identity, JoinTokenRequest, JoinTokenView,
-        List, NewBrowserToken, NewSignInCode, NewToken, RedeemRequest, TokenRequest, TokenView,
+        List, NewBrowserToken, NewSignInCode, NewSsoToken, NewToken, RedeemRequest, SsoProviders,
+        SsoRuleView, SsoSignInRequest, TokenRequest, TokenView,
     },
 };
+use crate::model::SsoRuleSpec;
 
-/// A `POST` that changes nothing in the cluster, and can therefore be retried without an idempotency key.
+/// The time for a request during which the manager may wait for an issuer.
+const ISSUER_WITHIN: Duration = Duration::from_secs(20);
+
+/// A `POST` that is harmless to repeat, and can therefore be retried without an idempotency key.
 fn repeatable_post(path: &str) -> Outgoing {
     Outgoing {
         method: Method::POST,
@@ -134,5 +141,63 @@ impl Client {
         let request = Outgoing::once(Method::POST, "/api/v1/sign-in/redeem");
         self.json(request.json(&RedeemRequest { code: code.into() })?)
             .await
+    }
+
+    /// Lists the rules for single sign-on.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn sso_rules(&self, page: &Page) -> Result<List<SsoRuleView>, ClientError> {
+        self.page("sso/rules", page).await
+    }
+
+    /// Returns a rule for single sign-on.
+    ///
+    /// # Errors
+    /// [`ClientError`]; `not_found` if there is none.
+    pub async fn sso_rule(&self, name: &str) -> Result<SsoRuleView, ClientError> {
+        self.json(Outgoing::read(at("sso/rules", name))).await
+    }
+
+    /// Creates or replaces a rule for single sign-on. A change revokes the rule's tokens.
+    ///
+    /// # Errors
+    /// [`ClientError`]; `invalid_spec` if the rule is not valid or its issuer does not respond.
+    pub async fn put_sso_rule(
+        &self,
+        name: &str,
+        spec: &SsoRuleSpec,
+        condition: Condition,
+    ) -> Result<Changed, ClientError> {
+        let mut request = Outgoing::write(Method::PUT, at("sso/rules", name)).json(spec)?;
+        request.within = ISSUER_WITHIN;
+        self.json(condition.on(request)).await
+    }
+
+    /// Deletes a rule for single sign-on, and revokes its tokens.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn delete_sso_rule(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
+        let request = Outgoing::write(Method::DELETE, at("sso/rules", name));
+        self.json(condition.on(request)).await
+    }
+
+    /// Returns the issuers with which people can sign in through a browser. The client needs no token for this.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn sso_providers(&self) -> Result<SsoProviders, ClientError> {
+        self.json(Outgoing::read("/api/v1/sso/providers")).await
+    }
+
+    /// Exchanges a JWT for an API token. The client needs no token for this.
+    ///
+    /// # Errors
+    /// [`ClientError`]; status 401 if the JWT is not valid, and 403 if no rule accepts its claims.
+    pub async fn sso_sign_in(&self, asked: &SsoSignInRequest) -> Result<NewSsoToken, ClientError> {
+        let mut request = repeatable_post("/api/v1/sso/sign-in").json(asked)?;
+        request.within = ISSUER_WITHIN;
+        self.json(request).await
     }
 }

@@ -31,6 +31,7 @@ use crate::{
     hub::Hub,
     machine,
     model::{ManagerId, PeerInfo},
+    oidc::Verifier,
     peers::{LocalNode, Peers},
     probe::Prober,
     security::{Credentials, KeyPins, files},
@@ -61,6 +62,8 @@ pub(super) struct Base {
     pub liveness: Arc<LivenessTable>,
     pub engines: EngineAccess,
     pub prober: Prober,
+    /// Verifies the JWTs of sign-ins and of the gateway's callers.
+    pub verifier: Verifier,
     /// Ends all that stands on this.
     pub shutdown: CancellationToken,
 }
@@ -129,7 +132,9 @@ impl Base {
             credentials.show(authority::leaf(&identity, &hosts)?)?;
         }
         let bounds = ConnectionLimits::find(&settings.borrow(), open_files);
+        let prober = Prober::new(destinations.clone())?;
         let base = Self {
+            verifier: Verifier::start(consensus.clone(), destinations, shutdown.clone()),
             telemetry: Telemetry::new(&settings),
             settings,
             hub: Hub::start(consensus.clone(), peers.clone(), blobs.clone(), streams),
@@ -141,7 +146,7 @@ impl Base {
             local,
             liveness: Arc::default(),
             engines: engines.noting_looks(looks).through(identity.id, sockets),
-            prober: Prober::new(destinations)?,
+            prober,
             shutdown,
             identity,
             bounds,

@@ -203,7 +203,13 @@ impl Base {
         let limits = limits(&self.config.api, self.bounds.api);
         let end = self.shutdown.child_token();
         Ok(api::serve_with_gateway(
-            listener, transport, limits, deps, gateway, end,
+            listener,
+            transport,
+            limits,
+            deps,
+            gateway,
+            self.verifier.clone(),
+            end,
         ))
     }
 }

@@ -133,6 +133,7 @@ names! {
     gauge GATEWAY_CERTIFICATES = "quorate_gateway_certificates", Count, "Hosts that need a certificate from the ACME server, by `state` (pending, valid, renewal_failed or failed).";
     gauge GATEWAY_PROBLEMS = "quorate_gateway_problems", Count, "Settings that this manager's gateway cannot apply, such as a port that it cannot bind.";
     histogram GATEWAY_SECONDS = "quorate_gateway_seconds", Seconds, "Time from receiving a request at the gateway to sending the response headers.";
+    counter SSO_KEY_FETCHES = "quorate_sso_key_fetches_total", Count, "Fetches of the keys of OpenID Connect issuers, by `result` (ok or failed).";
     counter HTTP_REQUESTS = "quorate_http_requests_total", Count, "API requests, by `kind` (read or write) and class of `status`.";
     histogram HTTP_SECONDS = "quorate_http_seconds", Seconds, "Time from receiving a request's headers to sending the response headers.";
 }

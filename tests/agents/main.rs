@@ -21,6 +21,7 @@ mod processes;
 mod python;
 mod python_modules;
 mod setup;
+mod sso;
 mod stage;
 mod state_directories;
 mod streams;

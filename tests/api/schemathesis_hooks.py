@@ -88,6 +88,9 @@ def before_call(context, case, kwargs):
     if isinstance(cidrs, list):
         near = [f"127.1.{n // 256}.{n % 256}/32" if isinstance(one, str) and is_network(one) else one for n, one in enumerate(cidrs)]
         case.body = {**case.body, "cidrs": near}
+    # A manager contacts the issuer of a new rule. It refuses this one, which is no URL, before that.
+    if isinstance(case.body, dict) and isinstance(case.body.get("issuer"), str) and ":" in case.body["issuer"]:
+        case.body = {**case.body, "issuer": "issuer"}
     # Nothing comes to an inbox that is read, so nothing is waited for.
     if isinstance(case.body, dict) and type(case.body.get("wait_seconds")) is int and 0 < case.body["wait_seconds"] <= 30:
         case.body = {**case.body, "wait_seconds": 0}

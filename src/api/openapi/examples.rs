@@ -79,6 +79,15 @@ fn example(id: &str) -> Option<Value> {
         }),
         "sign_in.create_token" => json!({"expires_in_seconds": 3600}),
         "sign_in.redeem" => json!({"code": format!("qsc_aaaaaaaaaaaac_{}", "a".repeat(52))}),
+        "sso.put_rule" => json!({
+            "issuer": "https://sso.example",
+            "audience": "quorate",
+            "browser": true,
+            "claims": {"groups": ["shop-team"]},
+            "role": "operator",
+            "namespaces": ["shop"],
+        }),
+        "sso.sign_in" => json!({"jwt": "HEADER.CLAIMS.SIGNATURE"}),
         "tokens.create" => json!({"name": "dashboard", "role": "viewer", "expires_in_seconds": 86_400}),
         _ => return None,
     })

@@ -28,6 +28,7 @@ use crate::{
         routes,
     },
     http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed, semantics},
+    oidc::Verifier,
 };
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
@@ -39,30 +40,34 @@ pub async fn serve(
     deps: Deps,
     shutdown: CancellationToken,
 ) {
+    let verifier = Verifier::start_standalone(deps.consensus.clone(), shutdown.clone());
     serve_with_gateway(
         listener,
         transport,
         limits,
         deps,
         GatewayStatus::default(),
+        verifier,
         shutdown,
     )
     .await;
 }
 
-/// Like [`serve`], for a manager that may have a gateway to report on.
+/// Like [`serve`], for a manager that may have a gateway to report on, and shares its verifier of JWTs with it.
 pub(crate) async fn serve_with_gateway(
     listener: TcpListener,
     transport: Transport,
     limits: Limits,
     deps: Deps,
     gateway: GatewayStatus,
+    verifier: Verifier,
     shutdown: CancellationToken,
 ) {
     let (router, description) = routes().split_for_parts();
     let app = App::new(
         deps,
         gateway,
+        verifier,
         limits,
         matches!(transport, Transport::Tls(_)),
         openapi::document(description).into(),

@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::sso::sign_in::{self, SignInArgs};
 use crate::{
     cli::{
         CliError, Global,
@@ -15,7 +16,7 @@ use crate::{
         cluster::setup::invite,
         connection::{
             connect::Target,
-            contexts::{self, Contexts, Login},
+            contexts::{self, Contexts, Login, SsoLogin},
             membership,
         },
         output::{Output, Row, or_dash},
@@ -38,6 +39,8 @@ pub struct LoginArgs {
     /// every join token ends with it
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<Fingerprint>,
+    #[command(flatten)]
+    sign_in: SignInArgs,
 }
 
 /// The subcommands of `quorate context`.
@@ -136,6 +139,11 @@ fn path() -> Result<PathBuf, CliError> {
     })
 }
 
+/// Returns a saved context, if it exists and can be read.
+pub(in crate::cli) fn saved_context(name: &Name) -> Option<Login> {
+    Contexts::read(&path().ok()?).ok()?.contexts.remove(name)
+}
+
 /// What a cluster is called that nobody has named.
 const UNNAMED: &str = "default";
 
@@ -146,16 +154,23 @@ pub(in crate::cli) async fn login(
     output: &Output,
 ) -> Result<(), CliError> {
     let token = global.connect.token_argument(asked.token.as_deref())?;
+    if asked.sign_in.is_requested() {
+        if token.is_some_and(|text| !text.trim().is_empty()) {
+            return Err(CliError::usage(
+                "single sign-on cannot be combined with an API token",
+                "omit --token and --token-file",
+            ));
+        }
+        let target = find_cluster(global, None, asked.fingerprint).await?;
+        return Box::pin(sign_in::run(global, &asked.sign_in, target, asked.name, output)).await;
+    }
     let (name, cluster) = match token {
         Some(text) if Invitation::has_prefix(&text) => Box::pin(accept(global, &text, asked.name)).await?,
         token => {
             if token.as_ref().is_some_and(|text| text.trim().is_empty()) {
                 return Err(no_token());
             }
-            let mut target = global.connect.with_token(token).target()?;
-            if let Some(fingerprint) = asked.fingerprint {
-                target.ca = Some(shown_ca(&target.endpoints, fingerprint, global.timeout).await?);
-            }
+            let target = find_cluster(global, token, asked.fingerprint).await?;
             target.token.as_ref().ok_or_else(no_token)?;
             save(&global.client(&target)?, target, asked.name, false).await?
         }
@@ -167,10 +182,23 @@ pub(in crate::cli) async fn login(
     )
 }
 
+/// The cluster that the options name, with the CA certificate that has `fingerprint` if one is given.
+async fn find_cluster(
+    global: &Global,
+    token: Option<String>,
+    fingerprint: Option<Fingerprint>,
+) -> Result<Target, CliError> {
+    let mut target = global.connect.with_token(token).target()?;
+    if let Some(fingerprint) = fingerprint {
+        target.ca = Some(shown_ca(&target.endpoints, fingerprint, global.timeout).await?);
+    }
+    Ok(target)
+}
+
 fn no_token() -> CliError {
     CliError::usage(
         "there is no API token to log in with",
-        "run the command that `quorate invite admin` prints, or pass an API token with --token-file FILE",
+        "run the command that `quorate invite admin` prints, pass an API token with --token-file FILE, or use --sso",
     )
 }
 
@@ -244,6 +272,18 @@ pub(in crate::cli) async fn save(
     name: Option<Name>,
     may_choose: bool,
 ) -> Result<(Name, Option<String>), CliError> {
+    save_context(client, target, name, may_choose, None).await
+}
+
+/// Like [`save`], for a login that may come from single sign-on. Unless `name` says so, such a login never replaces a lasting
+/// token, of which the context may have the only copy.
+pub(in crate::cli) async fn save_context(
+    client: &Client,
+    target: Target,
+    name: Option<Name>,
+    may_choose: bool,
+    sso: Option<SsoLogin>,
+) -> Result<(Name, Option<String>), CliError> {
     let cluster = client.cluster_status().await?.cluster_id;
     let ca = if target.ca.is_some() {
         // The one that signs now: it may have taken over from the one that was given.
@@ -264,7 +304,18 @@ pub(in crate::cli) async fn save(
     let unnamed: Name = UNNAMED.parse().expect("a name");
     let by_id = cluster.as_ref().and_then(|id| id.parse().ok());
     let chosen = by_id.filter(|_| may_choose && is_taken(&unnamed));
-    let name = name.or(target.context).or(chosen).unwrap_or(unnamed);
+    let spares_lasting_tokens = sso.is_some() && name.is_none();
+    let mut name = name.or(target.context).or(chosen).unwrap_or(unnamed);
+    while spares_lasting_tokens
+        && contexts
+            .contexts
+            .get(&name)
+            .is_some_and(|login| login.sso.is_none())
+    {
+        name = format!("{name}-sso").parse().map_err(|_| {
+            CliError::usage("cannot choose a name for the new context", "pass one with --name")
+        })?;
+    }
     if is_taken(&name) {
         return Err(CliError::usage(
             format!("context `{name}` belongs to another cluster, and logging in would overwrite its token"),
@@ -276,6 +327,7 @@ pub(in crate::cli) async fn save(
         token: target.token.unwrap_or_default().trim().to_owned(),
         ca,
         cluster: cluster.clone(),
+        sso,
     };
     contexts.contexts.insert(name.clone(), login);
     contexts.current = Some(name.clone());

@@ -34,6 +34,7 @@ impl Shell {
             token: format!("qat_{name}"),
             ca: Some(format!("CA of {name}")),
             cluster: None,
+            sso: None,
         };
         let contexts = Contexts {
             current: names.first().map(|name| name.parse().unwrap()),

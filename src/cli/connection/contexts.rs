@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cli::output::error::CliError,
-    model::{Name, text::read_text},
+    model::{Name, Timestamp, text::read_text},
     security::files::{self, Access},
 };
 
@@ -42,6 +42,22 @@ pub(in crate::cli) struct Login {
     /// The cluster's own id: none before it is founded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// Set if the token comes from single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sso: Option<SsoLogin>,
+}
+
+/// The end of a single sign-on, and the choices with which a browser renews it. A job's has no issuer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::cli) struct SsoLogin {
+    pub expires_at: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 impl std::fmt::Debug for Login {
@@ -156,6 +172,11 @@ mod tests {
             token: "qat_secret".into(),
             ca: Some("-----BEGIN CERTIFICATE-----\nx\n".into()),
             cluster: Some("4k2c5ysdxnqhe".into()),
+            sso: Some(SsoLogin {
+                expires_at: Timestamp(1_800_000_000_000),
+                port: Some(8250),
+                ..SsoLogin::default()
+            }),
         };
         let name: Name = "prod.eu".parse().unwrap();
         let all = Contexts {

@@ -148,3 +148,96 @@ pub struct IssuerKeys {
 }
 
 named!(IssuerKeys, omit & []);
+
+/// The fields of an issuer's discovery document (OpenID Connect Discovery 1.0, RFC 8414) that Quorate uses.
+#[cfg(feature = "program")]
+#[derive(Debug, Deserialize)]
+pub(crate) struct IssuerMetadata {
+    issuer: String,
+    pub jwks_uri: String,
+    pub authorization_endpoint: Option<String>,
+    pub token_endpoint: Option<String>,
+    #[serde(default)]
+    pub scopes_supported: Vec<String>,
+    #[serde(default)]
+    pub claims_parameter_supported: bool,
+}
+
+#[cfg(feature = "program")]
+impl IssuerMetadata {
+    /// The largest response that is read from an issuer.
+    pub const MAX_RESPONSE_BYTES: usize = 256 << 10;
+
+    /// The URL of an issuer's OpenID Connect discovery document.
+    pub fn location(issuer: &str) -> String {
+        format!(
+            "{}/.well-known/openid-configuration",
+            issuer.trim_end_matches('/')
+        )
+    }
+
+    /// Parses the discovery document of `issuer`.
+    pub fn parse(issuer: &str, json: &[u8]) -> Result<Self, String> {
+        use crate::model::text::sanitize;
+        let metadata: Self = serde_json::from_slice(json).map_err(|error| {
+            let error = sanitize(&error.to_string(), 200);
+            format!("its discovery document is not valid: {error}")
+        })?;
+        if metadata.issuer != issuer {
+            let own = sanitize(&metadata.issuer, 200);
+            return Err(format!(
+                "its discovery document names the issuer `{own}`, and the rule must have exactly that URL"
+            ));
+        }
+        Ok(metadata)
+    }
+}
+
+/// Parses the URL of `issuer` or of one of its endpoints. Only an issuer on a loopback address may use plain HTTP.
+#[cfg(feature = "program")]
+pub(crate) fn issuer_url(issuer: &str, text: &str) -> Result<reqwest::Url, String> {
+    let shown = crate::model::text::sanitize(text, 200);
+    let url = reqwest::Url::parse(text).map_err(|error| format!("`{shown}` is not a URL: {error}"))?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback =
+        host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let may_be_plain = is_loopback && issuer.starts_with("http://");
+    if url.scheme() != "https" && !(url.scheme() == "http" && may_be_plain) {
+        return Err(format!(
+            "`{shown}` must use https; plain http is only for an issuer on a loopback address"
+        ));
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("the URL of an issuer must not contain credentials".into());
+    }
+    Ok(url)
+}
+
+#[cfg(all(test, feature = "program"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_loopback_issuer_may_use_plain_http() {
+        for (issuer, url, is_accepted) in [
+            ("https://a.example", "https://keys.example/jwks", true),
+            ("http://127.0.0.1:1", "http://[::1]:2/jwks", true),
+            ("http://localhost", "http://localhost/jwks", true),
+            ("https://a.example", "http://127.0.0.1/jwks", false),
+            ("http://localhost", "http://localhost.example/jwks", false),
+            ("https://a.example", "file:///etc/passwd", false),
+            ("https://a.example", "https://user:secret@a.example", false),
+            ("https://a.example", "/jwks", false),
+        ] {
+            assert_eq!(issuer_url(issuer, url).is_ok(), is_accepted, "{issuer} {url}");
+        }
+    }
+
+    #[test]
+    fn a_discovery_document_must_name_its_issuer_exactly() {
+        let json = br#"{"issuer": "https://a.example/", "jwks_uri": "https://a.example/jwks"}"#;
+        assert!(IssuerMetadata::parse("https://a.example/", json).is_ok());
+        let error = IssuerMetadata::parse("https://a.example", json).unwrap_err();
+        assert!(error.contains("`https://a.example/`"), "{error}");
+    }
+}

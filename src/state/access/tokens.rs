@@ -25,7 +25,15 @@ impl State {
         self.join_tokens.insert(token.id, Arc::new(token));
     }
 
-    /// The last admin token stays: without one nobody could make another.
+    /// The number of API tokens that do not come from single sign-on.
+    pub(in crate::state) fn static_token_count(&self) -> usize {
+        self.tokens
+            .values()
+            .filter(|token| token.identity.is_none())
+            .count()
+    }
+
+    /// Refuses to revoke the last admin token without an expiry, because nobody could create another one.
     pub(in crate::state) fn revoke_token(&mut self, id: TokenId) -> Decision {
         let token = self.tokens.get(&id).ok_or_else(|| Rejection::NotFound {
             kind: ObjectKind::Token,
@@ -36,7 +44,7 @@ impl State {
             .tokens
             .values()
             .any(|t| t.id != id && t.role == admin && t.expires_at.is_none());
-        if token.role == admin && !others {
+        if token.role == admin && token.identity.is_none() && !others {
             return Err(Rejection::Busy(format!(
                 "{id} is the last admin token without an expiry: create another one first"
             )));
