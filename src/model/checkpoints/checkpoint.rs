@@ -147,8 +147,9 @@ pub enum RunnerCall {
     },
     /// Asks how long a stopping placement may finish its work. The answer is [`CallResponse::Drain`].
     Drain(PlacementId),
-    /// Adds the runner's Docker Engine to the cluster. A frame with its [`EngineUrl`](crate::model::EngineUrl) follows. The answer
-    /// is [`CallResponse::Recorded`], or [`CallResponse::Fenced`] if the runner lacks the permission.
+    /// Adds the runner's Docker Engine to the cluster. A frame with its optional [`EngineUrl`](crate::model::EngineUrl) follows. The
+    /// answer is [`CallResponse::Recorded`], or [`CallResponse::Fenced`] if the runner lacks the permission. Without a URL nothing is
+    /// added, and a second frame has the runner's name and, if its engine cannot be used, the reason.
     OfferEngine,
     /// Asks whether a runner that drains before it stops has anything to wait for. The answer is [`CallResponse::Departure`].
     Departure,
