@@ -94,11 +94,11 @@
 //! | `control` | the control loops that run on the leader | `task` `backoff` `rate_limit` `model` `command` `state` `plan` `peers` `consensus` `engine` `probe` `telemetry` |
 //! | `session` | the manager's side of runner connections | `task` `backoff` `rate_limit` `model` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `control` `security` `telemetry` `otlp` `admission` `http` |
 //! | `http` | generic HTTP serving: listeners, limits, request parsing, error responses and the reverse proxy | `model` |
-//! | `oidc` | verifies JWTs with their issuers' keys; the only user of jsonwebtoken | `task` `backoff` `rate_limit` `destinations` `model` `command` `state` `consensus` `security` `telemetry` |
+//! | `oidc` | verifies JWTs with their issuers' keys; the only user of jsonwebtoken | `task` `destinations` `model` `command` `state` `consensus` `security` `telemetry` |
 //! | `gateway` | the listener through which outside callers reach exposed agents | `backoff` `rate_limit` `model` `state` `peers` `consensus` `hub` `session` `security` `telemetry` `admission` `http` `otlp` `oidc` |
 //! | `acme` | orders and renews the gateway's certificates; the only user of instant-acme | `task` `model` `command` `state` `config` `consensus` `security` `telemetry` |
 //! | `api_types` | the JSON request and response types, shared by `api` and `client` | `model` |
-//! | `api` | the handlers of the HTTP API; with `http` and `gateway`, the only user of axum | `task` `model` `config` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `gateway` `api_types` `backup_store` `backups` `oidc` |
+//! | `api` | the handlers of the HTTP API; with `http` and `gateway`, the only user of axum | `task` `model` `config` `wire` `command` `state` `plan` `peers` `consensus` `blobs` `hub` `engine` `cache` `session` `probe` `security` `telemetry` `admission` `http` `gateway` `api_types` `backup_store` `backups` `oidc` `otlp` |
 //! | `node` | assembles and runs a manager process | `task` `destinations` `machine` `model` `wire` `command` `state` `probe` `config` `security` `admission` `peers` `consensus` `legacy` `blobs` `hub` `engine` `cache` `control` `session` `telemetry` `gateway` `acme` `api` `otlp` `api_types` `backups` `oidc` |
 //! | `runner` | the process that runs agents inside a container | `task` `backoff` `rate_limit` `machine` `model` `wire` `archive` `config` `probe` `security` `admission` `http` `otlp` |
 //! | `client` | the typed HTTP client | `model` `api_types` |

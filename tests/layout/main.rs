@@ -10,13 +10,14 @@ use std::{
 };
 
 /// Libraries with one user each.
-const OWNED: [(&str, &[&str]); 15] = [
+const OWNED: [(&str, &[&str]); 16] = [
     ("flate2", &["archive"]),
     ("tar", &["archive", "engine"]),
     ("zstd", &["archive"]),
     ("hickory_resolver", &["model"]),
     ("age", &["security"]),
     ("instant_acme", &["acme"]),
+    ("jsonwebtoken", &["oidc"]),
     ("rusty_s3", &["backup_store"]),
     ("openraft", &["consensus"]),
     ("sled", &["consensus"]),

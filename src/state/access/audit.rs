@@ -147,7 +147,10 @@ impl State {
             revision: self.revision,
             at: self.now,
             by: proposal.by.clone(),
-            role: self.token(id).map(|token| token.role),
+            role: match &proposal.command {
+                Command::Sso(SsoCommand::SignIn { token, .. }) => Some(token.role),
+                _ => self.token(id).map(|token| token.role),
+            },
             operation: operation.id.into(),
             object: object.map(SmolStr::from),
             name,
@@ -157,6 +160,10 @@ impl State {
     /// Notes what took effect.
     pub(in crate::state) fn note_audit(&mut self, command: &Command, record: Option<AuditRecord>) {
         match record {
+            // A viewer can sign in as often as it likes, and must not push out the records of changes.
+            Some(record) if matches!(command, Command::Sso(SsoCommand::SignIn { .. })) => {
+                self.refusals.note(command, record);
+            }
             Some(record) if record.by.is_client() => self.audit.note(command, record),
             Some(record) => self.refusals.note(command, record),
             None => {}
