@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{ContainerId, Name, Revision, Role, Timestamp, TokenId};
+use crate::model::{ContainerId, Name, Revision, Role, SsoIdentity, Timestamp, TokenId};
 
 /// An audit record: a change made through the API, or a runner's request that the hub denied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,6 +21,10 @@ pub struct AuditView {
     pub token_name: Option<Name>,
     /// The token's role at that time.
     pub role: Option<Role>,
+    /// The person or job that got the token through single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<SsoIdentity>,
+
     /// The container whose runner was denied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<ContainerId>,

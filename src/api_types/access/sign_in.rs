@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Name, Role, Timestamp, TokenId};
+use crate::model::{Name, NamespaceName, Role, SsoIdentity, Timestamp, TokenId};
 
 /// The holder of an API token or a browser token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -16,6 +16,16 @@ pub struct Identity {
     pub token_id: TokenId,
     /// The role that the token grants.
     pub role: Role,
+    /// The namespaces that the token is limited to; empty for the whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<NamespaceName>,
+    /// Whether a viewer may also read the logs of agents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
+    /// The person or job that got the token through single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<SsoIdentity>,
+
     /// When the token expires; null if never.
     pub expires_at: Option<Timestamp>,
     /// The seconds until the token expires, by the manager's clock; null if never.

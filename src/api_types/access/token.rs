@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    CallerScope, JoinRole, JoinToken, JoinTokenId, Labels, Name, NamePattern, Resources, Revision, Role,
-    Timestamp, Token, TokenId,
+    CallerScope, JoinRole, JoinToken, JoinTokenId, Labels, Name, NamePattern, NamespaceName, Resources,
+    Revision, Role, SsoIdentity, Timestamp, Token, TokenId,
 };
 
 /// A request to create an API token.
@@ -20,6 +20,13 @@ pub struct TokenRequest {
     #[serde(default)]
     #[schema(minimum = 1, maximum = 316_224_000)]
     pub expires_in_seconds: Option<u64>,
+    /// Limits an `operator` or a `viewer` to these namespaces. By default the token covers the whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 32)]
+    pub namespaces: Vec<NamespaceName>,
+    /// Lets a `viewer` read the logs of agents. Operators and admins always can.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
 }
 
 /// An API token, without its secret.
@@ -34,6 +41,16 @@ pub struct TokenView {
     /// What a token with the role `caller` allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<CallerScope>,
+    /// The namespaces that the token is limited to; empty for the whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<NamespaceName>,
+    /// Whether a viewer may also read the logs of agents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
+    /// The person or job that got the token through single sign-on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<SsoIdentity>,
+
     /// When the token expires; null if never.
     pub expires_at: Option<Timestamp>,
     /// The revision at which the token was created.
@@ -48,6 +65,9 @@ impl From<&Token> for TokenView {
             name: token.name.clone(),
             role: token.role,
             scope: token.scope.as_deref().cloned(),
+            namespaces: token.namespaces.namespaces().to_vec(),
+            logs: token.logs,
+            identity: token.identity.as_deref().cloned(),
             expires_at: token.expires_at,
             version: token.version,
         }
