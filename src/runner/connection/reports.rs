@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use imbl::OrdMap;
+use imbl::{OrdMap, ordmap::DiffItem};
 use tokio::sync::watch;
 
 use crate::{
@@ -84,16 +84,12 @@ pub(in crate::runner) struct SentReports {
 impl SentReports {
     /// What `now` has that it was not told, `most` reports at most; from here on it was.
     pub(in crate::runner) fn next(&mut self, now: &Latest, most: usize) -> Vec<PlacementReport> {
-        let told = |report: &Arc<PlacementReport>| {
-            let before = self.latest.get(&report.placement);
-            before.is_some_and(|before| Arc::ptr_eq(before, report))
-        };
-        let mut news: Vec<_> = now
-            .values()
-            .filter(|report| !told(report))
-            .take(most + 1)
-            .cloned()
-            .collect();
+        // The maps share all unchanged nodes, which the diff skips.
+        let changed = self.latest.diff(now).filter_map(|item| match item {
+            DiffItem::Add(_, report) | DiffItem::Update { new: (_, report), .. } => Some(Arc::clone(report)),
+            DiffItem::Remove(..) => None,
+        });
+        let mut news: Vec<_> = changed.take(most + 1).collect();
         self.more = news.len() > most;
         news.truncate(most);
         if self.more {
