@@ -11,3 +11,5 @@ mod list_changes;
 mod runner_version;
 pub(super) mod sample;
 pub mod session;
+#[cfg(feature = "program")]
+mod use_counts;

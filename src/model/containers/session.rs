@@ -12,6 +12,8 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use super::list_changes::ListChanges;
+#[cfg(feature = "program")]
+pub(crate) use super::use_counts::UseCounts;
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
     AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, ExportReport, Generation, HostInfo,
