@@ -22,7 +22,7 @@ use crate::{
         blocking,
         bundles::provide::prefetch,
         checkpoints::{checkpoint::CheckpointFile, unused},
-        connection::list::Listed,
+        connection::list::{ListUpdate, Listed},
         process::handle::Process,
     },
     task::spawn_boxed,
@@ -112,9 +112,9 @@ impl Supervisor {
         self.revision
     }
 
-    /// Takes a whole list: what is not in it is stopped. A list older than the one in effect, from a
-    /// manager that lags behind, changes nothing and gives false.
-    pub(in crate::runner) fn take(&mut self, revision: Revision, list: Vec<Listed>) -> bool {
+    /// Takes a whole list, or the changes to the list in effect, and stops the placements that are no longer listed. A list
+    /// older than the one in effect, from a manager that lags behind, changes nothing and gives false.
+    pub(in crate::runner) fn take(&mut self, revision: Revision, update: ListUpdate) -> bool {
         if revision < self.revision {
             tracing::info!(
                 revision,
@@ -124,6 +124,30 @@ impl Supervisor {
             return false;
         }
         self.revision = revision;
+        let (changed, removed) = match update {
+            ListUpdate::Partial { changed, removed } => (changed, removed),
+            ListUpdate::Whole(list) => {
+                let removed = self.unlisted(&list);
+                (list, removed)
+            }
+        };
+        for held in removed.iter().filter_map(|id| self.placements.get(id)) {
+            held.orders.send_modify(|order| order.want = TargetState::Leave);
+        }
+        self.let_go(&removed);
+        for one in changed {
+            self.order(one);
+        }
+        self.prefetches.retain(|id, _| self.placements.contains_key(id));
+        let services = self.context.facilities.clone();
+        if services.bundles.may_shrink() {
+            spawn_boxed(blocking(move || services.bundles.sweep()));
+        }
+        true
+    }
+
+    /// Returns the placements that a whole list omits, and kills the omitted ones that an earlier start has left.
+    fn unlisted(&mut self, list: &[Listed]) -> Vec<PlacementId> {
         let listed: BTreeSet<PlacementId> = list.iter().map(|(one, ..)| one.placement).collect();
         let left = std::mem::take(&mut self.left).into_iter();
         let unlisted: BTreeMap<_, _>;
@@ -138,21 +162,8 @@ impl Supervisor {
             });
             self.ending.push(Departure { replica, task });
         }
-        for (id, held) in &self.placements {
-            if !listed.contains(id) {
-                held.orders.send_modify(|order| order.want = TargetState::Leave);
-            }
-        }
-        self.let_go(|id| !listed.contains(id));
-        for one in list {
-            self.order(one);
-        }
-        self.prefetches.retain(|id, _| listed.contains(id));
-        let services = self.context.facilities.clone();
-        if services.bundles.may_shrink() {
-            spawn_boxed(blocking(move || services.bundles.sweep()));
-        }
-        true
+        let held = self.placements.keys().copied();
+        held.filter(|id| !listed.contains(id)).collect()
     }
 
     /// Starts to fetch the bundles of a placement's successor, in place of any earlier ones.
@@ -223,15 +234,11 @@ impl Supervisor {
         self.placements.insert(id, held);
     }
 
-    /// Gives no more orders to placements that `which` picks; each stops its process with its grace.
-    fn let_go(&mut self, which: impl Fn(&PlacementId) -> bool) {
+    /// Gives no more orders to these placements; each stops its process with its grace.
+    fn let_go(&mut self, ids: &[PlacementId]) {
         self.ending.retain(|ending| !ending.task.is_finished());
-        let (gone, kept) = std::mem::take(&mut self.placements)
-            .into_iter()
-            .partition(|(id, _)| which(id));
-        self.placements = kept;
-        let gone: BTreeMap<PlacementId, PlacementTask> = gone;
-        self.ending.extend(gone.into_values().map(|held| Departure {
+        let gone = ids.iter().filter_map(|id| self.placements.remove(id));
+        self.ending.extend(gone.map(|held| Departure {
             replica: Some(held.replica),
             task: held.task,
         }));
@@ -251,7 +258,8 @@ impl Supervisor {
 
     /// Stops everything, each placement with its grace, and returns when nothing runs.
     pub(in crate::runner) async fn stop_all(&mut self) {
-        self.let_go(|_| true);
+        let all: Vec<_> = self.placements.keys().copied().collect();
+        self.let_go(&all);
         // Without a list nothing is known of their graces.
         for (id, earlier) in std::mem::take(&mut self.left) {
             if let Some(running) =

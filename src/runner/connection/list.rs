@@ -10,7 +10,7 @@ use std::{
 use crate::{
     model::{
         AgentId, AgentSpec, Checkpoint, Generation, InputKey, InputValue, PlacementId, Revision,
-        session::{Assignment, ListChanges},
+        session::{Assignment, ListChanges, UseCounts},
     },
     runner::{agents::inputs::Inputs, error::SessionError},
 };
@@ -21,6 +21,26 @@ const MAX: usize = 100_000;
 /// A placement that shall be here, with what it is to run and where it begins.
 pub(in crate::runner) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<Checkpoint>);
 
+/// The effect of a frame with changes.
+#[derive(Debug)]
+pub(in crate::runner) enum ListUpdate {
+    /// All placements.
+    Whole(Vec<Listed>),
+    /// The difference from the previous list of this session.
+    Partial {
+        changed: Vec<Listed>,
+        removed: Vec<PlacementId>,
+    },
+}
+
+/// The keys of the specs, inputs and checkpoints that have arrived since the last list.
+#[derive(Debug, Default)]
+struct Arrivals {
+    specs: BTreeSet<(AgentId, Generation)>,
+    inputs: BTreeSet<InputKey>,
+    checkpoints: BTreeSet<PlacementId>,
+}
+
 /// The specs, inputs, checkpoints and parts of a placement list that have been received in one session.
 #[derive(Debug, Default)]
 pub(in crate::runner) struct IncomingList {
@@ -30,7 +50,13 @@ pub(in crate::runner) struct IncomingList {
     revision: Revision,
     parts: Vec<Assignment>,
     /// The current list of this session, with all changes applied.
-    whole: Option<Vec<Assignment>>,
+    whole: Option<BTreeMap<PlacementId, Assignment>>,
+    /// How often the placements of the current list name each spec and input.
+    spec_uses: UseCounts<(AgentId, Generation)>,
+    input_uses: UseCounts<InputKey>,
+    arrivals: Arrivals,
+    /// Whether the next changes must yield all placements, because those that they do not name may be affected too.
+    needs_whole: bool,
 }
 
 impl IncomingList {
@@ -44,6 +70,8 @@ impl IncomingList {
         generation: Generation,
         spec: Arc<AgentSpec>,
     ) -> Result<(), SessionError> {
+        self.needs_whole |= self.spec_uses.contains(&(agent, generation));
+        self.arrivals.specs.insert((agent, generation));
         self.specs.insert((agent, generation), spec);
         if self.specs.len() > 2 * MAX {
             return Err(SessionError::Unexpected("too many specs"));
@@ -60,10 +88,14 @@ impl IncomingList {
         key: InputKey,
         value: Option<InputValue>,
     ) -> Result<(), SessionError> {
-        match value {
-            Some(value) => self.inputs.insert(key, value),
-            None => self.inputs.remove(&key),
-        };
+        self.needs_whole |= self.input_uses.contains(&key);
+        if let Some(value) = value {
+            self.arrivals.inputs.insert(key.clone());
+            self.inputs.insert(key, value);
+        } else {
+            self.arrivals.inputs.remove(&key);
+            self.inputs.remove(&key);
+        }
         (self.inputs.len() <= MAX)
             .then_some(())
             .ok_or(SessionError::Unexpected("too many configs and secrets"))
@@ -78,6 +110,7 @@ impl IncomingList {
         placement: PlacementId,
         checkpoint: Checkpoint,
     ) -> Result<(), SessionError> {
+        self.arrivals.checkpoints.insert(placement);
         self.checkpoints.insert(placement, checkpoint);
         (self.checkpoints.len() <= 2 * MAX)
             .then_some(())
@@ -91,18 +124,107 @@ impl IncomingList {
         known.collect()
     }
 
-    /// Applies changes to the current list, and returns the new one.
+    fn spec_of(&self, one: &Assignment) -> Result<Arc<AgentSpec>, SessionError> {
+        self.specs
+            .get(&named(one))
+            .cloned()
+            .ok_or(SessionError::Unexpected(
+                "a placement list that refers to a spec that was not sent",
+            ))
+    }
+
+    fn listed(&self, one: &Assignment) -> Result<Listed, SessionError> {
+        let spec = self.spec_of(one)?;
+        let (inputs, checkpoint) = (
+            self.inputs_of(&spec),
+            self.checkpoints.get(&one.placement).copied(),
+        );
+        Ok((one.clone(), spec, inputs, checkpoint))
+    }
+
+    /// Counts the spec and inputs of a new entry.
+    fn acquire(&mut self, one: &Assignment) -> Result<(), SessionError> {
+        let spec = self.spec_of(one)?;
+        self.spec_uses.acquire(named(one));
+        for (key, _) in spec.inputs() {
+            self.input_uses.acquire(key);
+        }
+        Ok(())
+    }
+
+    /// Forgets the spec and inputs of a former entry, unless other entries name them.
+    fn release(&mut self, one: &Assignment) -> Result<(), SessionError> {
+        let spec = self.spec_of(one)?;
+        if self.spec_uses.release(&named(one)) {
+            self.specs.remove(&named(one));
+        }
+        for (key, _) in spec.inputs() {
+            if self.input_uses.release(&key) {
+                self.inputs.remove(&key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the last list was not put into effect, so that the next changes yield all placements.
+    pub(in crate::runner) fn note_ignored(&mut self) {
+        self.needs_whole = true;
+    }
+
+    /// Applies changes to the current list.
     ///
     /// # Errors
-    /// When there is no such list, another one is arriving, or [`Self::part`] rejects the result.
+    /// When there is no such list, another one is arriving, or the result is too long or names a spec that did not come.
     pub(in crate::runner) fn changes(
         &mut self,
         revision: Revision,
         changes: ListChanges,
-    ) -> Result<Option<Vec<Listed>>, SessionError> {
-        let old = self.whole.take().filter(|_| self.parts.is_empty());
-        let old = old.ok_or(SessionError::Unexpected("changes without a whole placement list"))?;
-        self.part(revision, changes.apply(old), true)
+    ) -> Result<ListUpdate, SessionError> {
+        let list = self.whole.take().filter(|_| self.parts.is_empty());
+        let mut list = list.ok_or(SessionError::Unexpected("changes without a whole placement list"))?;
+        if self.needs_whole {
+            let whole = self.part(revision, changes.apply(list.into_values().collect()), true)?;
+            return Ok(ListUpdate::Whole(whole.unwrap_or_default()));
+        }
+        let ListChanges { changed, removed } = changes;
+        let arrivals = std::mem::take(&mut self.arrivals);
+        let (mut affected, mut former) = (arrivals.checkpoints, Vec::new());
+        for one in changed {
+            self.acquire(&one)?;
+            affected.insert(one.placement);
+            former.extend(list.insert(one.placement, one));
+        }
+        former.extend(removed.iter().filter_map(|id| list.remove(id)));
+        if list.len() > MAX {
+            return Err(SessionError::Unexpected("a list with too many placements"));
+        }
+        // Released last, because a new entry may name the same spec or input as a former one.
+        for one in &former {
+            self.release(one)?;
+        }
+        for key in arrivals.specs.iter().filter(|key| !self.spec_uses.contains(key)) {
+            self.specs.remove(key);
+        }
+        for key in arrivals
+            .inputs
+            .iter()
+            .filter(|key| !self.input_uses.contains(key))
+        {
+            self.inputs.remove(key);
+        }
+        for id in affected
+            .iter()
+            .chain(&removed)
+            .filter(|id| !list.contains_key(*id))
+        {
+            self.checkpoints.remove(id);
+        }
+        let changed = affected.iter().filter_map(|id| list.get(id));
+        let changed = changed
+            .map(|one| self.listed(one))
+            .collect::<Result<Vec<_>, _>>()?;
+        self.whole = Some(list);
+        Ok(ListUpdate::Partial { changed, removed })
     }
 
     /// Takes a part of a list, and gives the list if it is whole.
@@ -126,7 +248,6 @@ impl IncomingList {
         if !last {
             return Ok(None);
         }
-        let named = |one: &Assignment| (one.replica.agent, one.generation);
         let parts = std::mem::take(&mut self.parts);
         let keep: BTreeSet<_> = parts.iter().map(named).collect();
         self.specs.retain(|key, _| keep.contains(key));
@@ -137,99 +258,26 @@ impl IncomingList {
             .collect();
         let told = |one: &Assignment| Some((one.placement, *self.checkpoints.get(&one.placement)?));
         self.checkpoints = parts.iter().filter_map(told).collect();
-        self.whole = Some(parts.clone());
-        let whole = parts.into_iter().map(|one| {
-            let spec = self.specs.get(&named(&one));
-            let spec = spec.ok_or(SessionError::Unexpected(
-                "a placement list that refers to a spec that was not sent",
-            ))?;
-            let checkpoint = self.checkpoints.get(&one.placement).copied();
-            Ok((one, spec.clone(), self.inputs_of(spec), checkpoint))
-        });
-        whole.collect::<Result<_, _>>().map(Some)
+        let list: BTreeMap<_, _> = parts.iter().map(|one| (one.placement, one.clone())).collect();
+        (self.spec_uses, self.input_uses) = (UseCounts::default(), UseCounts::default());
+        (self.arrivals, self.needs_whole) = (Arrivals::default(), false);
+        for one in list.values() {
+            self.acquire(one)?;
+        }
+        self.whole = Some(list);
+        parts
+            .iter()
+            .map(|one| self.listed(one))
+            .collect::<Result<_, _>>()
+            .map(Some)
     }
+}
+
+/// The key of the spec that a placement runs.
+fn named(one: &Assignment) -> (AgentId, Generation) {
+    (one.replica.agent, one.generation)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::model::{PlacementId, PlacementRole, ReplicaId};
-
-    fn assigned(n: u64, generation: Generation) -> Assignment {
-        Assignment {
-            placement: PlacementId(n),
-            replica: ReplicaId {
-                agent: AgentId(n),
-                ordinal: 1,
-            },
-            epoch: 5,
-            generation,
-            role: PlacementRole::Active,
-            run: true,
-        }
-    }
-
-    fn spec() -> Arc<AgentSpec> {
-        Arc::new(serde_json::from_value(serde_json::json!({"name": "a", "command": "sh"})).unwrap())
-    }
-
-    #[test]
-    fn a_list_is_whole_with_its_last_part() {
-        let mut arriving = IncomingList::default();
-        for n in 1..=2 {
-            arriving.spec(AgentId(n), 1, spec()).unwrap();
-        }
-        assert_eq!(arriving.part(7, vec![assigned(1, 1)], false).unwrap(), None);
-        let whole = arriving.part(7, vec![assigned(2, 1)], true).unwrap().unwrap();
-        let ids: Vec<_> = whole.iter().map(|(one, ..)| one.placement.0).collect();
-        assert_eq!(ids, [1, 2]);
-        assert_eq!(
-            arriving
-                .part(8, vec![assigned(2, 1)], true)
-                .unwrap()
-                .unwrap()
-                .len(),
-            1
-        );
-    }
-
-    #[test]
-    fn changes_apply_to_the_last_whole_list_only() {
-        let changes = || ListChanges {
-            changed: vec![assigned(3, 1)],
-            removed: vec![PlacementId(1)],
-        };
-        let mut arriving = IncomingList::default();
-        for n in 1..=2 {
-            arriving.spec(AgentId(n), 1, spec()).unwrap();
-        }
-        arriving.changes(6, ListChanges::default()).unwrap_err();
-        arriving
-            .part(7, vec![assigned(1, 1), assigned(2, 1)], true)
-            .unwrap();
-        arriving.spec(AgentId(3), 1, spec()).unwrap();
-        let whole = arriving.changes(8, changes()).unwrap().unwrap();
-        let ids: Vec<_> = whole.iter().map(|(one, ..)| one.placement.0).collect();
-        assert_eq!(ids, [2, 3]);
-        arriving.part(9, vec![assigned(2, 1)], false).unwrap();
-        arriving.changes(9, changes()).unwrap_err();
-    }
-
-    #[test]
-    fn what_is_out_of_order_is_refused() {
-        let mut arriving = IncomingList::default();
-        arriving.spec(AgentId(1), 1, spec()).unwrap();
-        arriving.part(7, vec![assigned(1, 1)], false).unwrap();
-        arriving.part(8, vec![], true).unwrap_err();
-
-        let mut arriving = IncomingList::default();
-        arriving.spec(AgentId(1), 1, spec()).unwrap();
-        arriving.part(7, vec![assigned(1, 2)], true).unwrap_err();
-
-        // What a whole list does not name is forgotten, as the manager knows.
-        let mut arriving = IncomingList::default();
-        arriving.spec(AgentId(1), 1, spec()).unwrap();
-        arriving.part(7, vec![], true).unwrap();
-        arriving.part(8, vec![assigned(1, 1)], true).unwrap_err();
-    }
-}
+#[path = "list_tests.rs"]
+mod tests;

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     link::{AHEAD, Link, dial},
-    list::{IncomingList, Listed},
+    list::{IncomingList, ListUpdate},
     pace::{PATIENCE, next_heartbeat},
     reports::{Latest, SentReports, take_counts},
 };
@@ -339,12 +339,12 @@ impl<'a> Session<'a> {
                 last,
             } => {
                 let list = self.arriving.part(revision, placements, last)?;
-                self.take_list(revision, list);
+                self.take_list(revision, list.map(ListUpdate::Whole));
                 Ok(())
             }
             FromManager::DesiredChanges { revision, changes } => {
-                let list = self.arriving.changes(revision, changes)?;
-                self.take_list(revision, list);
+                let update = self.arriving.changes(revision, changes)?;
+                self.take_list(revision, Some(update));
                 Ok(())
             }
             FromManager::Certificate { container, chain } => self.renewal.issued(container, chain),
@@ -393,14 +393,19 @@ impl<'a> Session<'a> {
     }
 
     /// Puts a list of placements into effect, if it is whole.
-    fn take_list(&mut self, revision: Revision, list: Option<Vec<Listed>>) {
+    fn take_list(&mut self, revision: Revision, update: Option<ListUpdate>) {
         if !self.has_telemetry {
             self.runner.facilities.export.configure(Arc::default());
         }
-        if let (Some(list), Some(supervisor)) = (list, self.runner.supervisor.as_mut())
-            && supervisor.take(revision, list)
+        let Some(update) = update else { return };
+        match self
+            .runner
+            .supervisor
+            .as_mut()
+            .map(|one| one.take(revision, update))
         {
-            self.runner.lease.list_taken();
+            Some(true) => self.runner.lease.list_taken(),
+            _ => self.arriving.note_ignored(),
         }
     }
 
