@@ -1,13 +1,19 @@
 //! The list of a container's placements on its way to the runner: specs, inputs and checkpoints first, each once, then the list in
 //! parts, or only its changes. Each list is finished before the next begins, so that frequent changes cannot starve the runner.
+//!
+//! A list is updated from the placements that the state's journal names. All placements are read for the first list, and
+//! whenever the journal cannot tell what has changed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     consensus::MAX_PROPOSAL_BYTES,
     model::{
-        AgentId, ContainerId, Generation, InputKey, InputValue, Placement, PlacementId, Revision,
-        session::{Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES},
+        AgentId, ContainerId, Generation, InputKey, InputValue, ObjectKind, Placement, PlacementId, Revision,
+        Tables,
+        session::{
+            Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES, UseCounts,
+        },
     },
     security::{Keyring, SecurityError},
     state::State,
@@ -21,24 +27,40 @@ const _: () = assert!(MAX_PROPOSAL_BYTES + (1 << 10) < MAX_FRAME_BYTES);
 /// A list of up to this many placements takes a few hundred bytes, and is always sent whole.
 const SHORT_LIST: usize = 16;
 
+const INPUT_TABLES: Tables = Tables::of(&[ObjectKind::Config, ObjectKind::Secret]);
+
 /// What a session has told, and is telling, of its container's placements.
 #[derive(Default)]
 pub(in crate::session) struct Lists {
     /// Whether the runner understands [`FromManager::DesiredChanges`].
     takes_changes: bool,
     /// The list that was begun last.
-    told: Option<Vec<Assignment>>,
+    told: BTreeMap<PlacementId, Assignment>,
+    /// `None` before the first list.
+    basis: Option<Basis>,
     /// The specs that the runner has once that list is whole, each with the inputs that it names.
     specs: BTreeMap<(AgentId, Generation), Vec<InputKey>>,
-    /// The same of configs and secrets, with their versions.
+    /// How many placements of the list name each spec.
+    spec_uses: UseCounts<(AgentId, Generation)>,
+    /// How often those specs name each config and secret.
+    input_uses: UseCounts<InputKey>,
+    /// The versions of the configs and secrets that the runner has.
     inputs: BTreeMap<InputKey, Revision>,
     /// The versions of the checkpoints that the runner was told of.
     checkpoints: BTreeMap<PlacementId, Revision>,
-    /// The pending prefetches that the runner was told of, by placement and rollout.
-    prefetches: BTreeSet<(PlacementId, Revision)>,
+    /// The rollouts of the pending prefetches that the runner was told of.
+    prefetches: BTreeMap<PlacementId, Revision>,
     /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
     pub lacks_key: bool,
     under_way: Option<UnderWay>,
+}
+
+/// The state in which the list was last read.
+struct Basis {
+    revision: Revision,
+    /// Whether the container had a displaced placement, which holds back others.
+    is_crowded: bool,
+    takes_prefetches: bool,
 }
 
 /// A list of which not all is sent.
@@ -48,8 +70,8 @@ struct UnderWay {
     ahead: VecDeque<FromManager>,
     /// The changes to send instead of the whole list, if any.
     changes: Option<ListChanges>,
-    /// How much of the list is sent.
-    sent: usize,
+    /// The part of the whole list that is still to be sent.
+    rest: VecDeque<Assignment>,
 }
 
 impl Lists {
@@ -63,7 +85,7 @@ impl Lists {
 
     /// Whether the first list was begun.
     pub(in crate::session) fn begun(&self) -> bool {
-        self.told.is_some()
+        self.basis.is_some()
     }
 
     /// Whether a list was begun and is not sent whole.
@@ -73,64 +95,141 @@ impl Lists {
 
     /// Begins with the list as it is in a state, if it is another one than before. None may be under way.
     pub(in crate::session) fn begin(&mut self, state: &State, id: ContainerId, keyring: &Keyring) {
-        let placements: Vec<_> = state.placements_in(id).map(|one| &**one).collect();
-        let list = assignments(state, &placements);
-        let mut ahead = self.new_specs(state, &list);
-        let inputs: BTreeSet<_> = self.specs.values().flatten().cloned().collect();
-        self.inputs.retain(|key, _| inputs.contains(key));
+        let changed = self.changed_ids(state, id);
+        let inputs_changed_at = state.tables().of(INPUT_TABLES);
+        let checks_all_inputs = changed.is_none()
+            || self.lacks_key
+            || self
+                .basis
+                .as_ref()
+                .is_none_or(|basis| basis.revision < inputs_changed_at);
+        let ids = changed.unwrap_or_else(|| self.all_ids(state, id));
+        let placements = ids.iter().filter_map(|one| state.placement(*one));
+        let placements: Vec<&Placement> = placements
+            .map(|one| &**one)
+            .filter(|one| one.container == id)
+            .collect();
+        let basis = Basis {
+            revision: state.revision(),
+            is_crowded: placements.iter().any(|one| one.displaced.is_some()),
+            takes_prefetches: takes_prefetches(state, id),
+        };
+
+        // From here on, only the entries with these ids are compared and replaced.
+        let old: Vec<_> = ids.iter().filter_map(|one| self.told.remove(one)).collect();
+        let new = assignments(state, &placements);
+        self.told
+            .extend(new.iter().map(|one| (one.placement, one.clone())));
+        let (mut ahead, mut inputs) = self.acquire_specs(state, &new);
+        self.release_specs(&old);
+        if checks_all_inputs {
+            inputs = self.input_uses.keys().cloned().collect();
+        }
         self.lacks_key = false;
         ahead.extend(
             inputs
                 .into_iter()
                 .filter_map(|key| self.news(state, key, keyring)),
         );
-        ahead.extend(self.new_checkpoints(state, &list));
-        ahead.extend(self.new_prefetches(state, id, &placements));
-        if self.told.as_ref() == Some(&list) && ahead.is_empty() {
+        ahead.extend(self.new_checkpoints(state, &ids, &new));
+        ahead.extend(self.new_prefetches(&ids, &placements, basis.takes_prefetches));
+
+        let is_first = self.basis.replace(basis).is_none();
+        let changes = ListChanges::between(&old, &new);
+        if !is_first && changes.count() == 0 && ahead.is_empty() {
             return;
         }
-        let is_long = self.takes_changes && list.len() > SHORT_LIST;
-        let told = self.told.as_ref().filter(|_| is_long);
-        let changes = told
-            .map(|told| ListChanges::between(told, &list))
-            .filter(|changes| changes.count() < list.len().min(LIST_PART));
-        self.told = Some(list);
+        let is_long = self.takes_changes && self.told.len() > SHORT_LIST;
+        let (changes, rest) = if !is_first && is_long && changes.count() < self.told.len().min(LIST_PART) {
+            (Some(changes), VecDeque::new())
+        } else {
+            (None, self.told.values().cloned().collect())
+        };
         self.under_way = Some(UnderWay {
             revision: state.revision(),
             ahead,
             changes,
-            sent: 0,
+            rest,
         });
     }
 
-    /// The frames with those specs of a list that the runner does not have. Specs that the list does not name are forgotten.
-    fn new_specs(&mut self, state: &State, list: &[Assignment]) -> VecDeque<FromManager> {
-        let (mut before, mut frames) = (std::mem::take(&mut self.specs), VecDeque::new());
-        for one in list {
-            let key @ (agent, generation) = (one.replica.agent, one.generation);
-            let send = || {
-                let spec = state.agent(agent)?.spec_of(generation)?.clone().for_runner();
-                let inputs = spec.inputs().map(|(key, _)| key).collect();
-                frames.push_back(FromManager::Spec {
-                    agent,
-                    generation,
-                    spec,
-                });
-                Some(inputs)
-            };
-            self.specs
-                .entry(key)
-                .or_insert_with(|| before.remove(&key).or_else(send).unwrap_or_default());
-        }
-        frames
+    /// The placements whose entries may differ from the last list, or `None` if any of them may.
+    fn changed_ids(&self, state: &State, id: ContainerId) -> Option<BTreeSet<PlacementId>> {
+        let basis = self.basis.as_ref()?;
+        let ids = state.placements_changed_after(id, basis.revision)?;
+        let is_displaced =
+            |one: &PlacementId| state.placement(*one).is_some_and(|one| one.displaced.is_some());
+        let affects_all = basis.is_crowded
+            || ids.iter().any(is_displaced)
+            || basis.takes_prefetches != takes_prefetches(state, id);
+        (!affects_all).then(|| ids.into_iter().collect())
     }
 
-    /// The frames with those latest checkpoints that the runner was not told of.
-    fn new_checkpoints(&mut self, state: &State, list: &[Assignment]) -> Vec<FromManager> {
-        let (before, mut frames) = (std::mem::take(&mut self.checkpoints), Vec::new());
+    /// The container's placements, and all that the runner was told of.
+    fn all_ids(&self, state: &State, id: ContainerId) -> BTreeSet<PlacementId> {
+        let known = self.told.keys().chain(self.prefetches.keys()).copied();
+        known.chain(state.placements_in(id).map(|one| one.id)).collect()
+    }
+
+    /// Counts new entries of the list. Returns the frames with the specs that the runner lacks, and the inputs that no other
+    /// spec names.
+    fn acquire_specs(
+        &mut self,
+        state: &State,
+        entries: &[Assignment],
+    ) -> (VecDeque<FromManager>, BTreeSet<InputKey>) {
+        let (mut frames, mut first_used) = (VecDeque::new(), BTreeSet::new());
+        for one in entries {
+            let (agent, generation) = (one.replica.agent, one.generation);
+            if !self.spec_uses.acquire((agent, generation)) {
+                continue;
+            }
+            let Some(spec) = state.agent(agent).and_then(|agent| agent.spec_of(generation)) else {
+                continue;
+            };
+            let spec = spec.clone().for_runner();
+            let inputs: Vec<InputKey> = spec.inputs().map(|(key, _)| key).collect();
+            for key in &inputs {
+                if self.input_uses.acquire(key.clone()) {
+                    first_used.insert(key.clone());
+                }
+            }
+            self.specs.insert((agent, generation), inputs);
+            frames.push_back(FromManager::Spec {
+                agent,
+                generation,
+                spec,
+            });
+        }
+        (frames, first_used)
+    }
+
+    /// Forgets the specs and inputs that only these former entries named, as the runner does.
+    fn release_specs(&mut self, entries: &[Assignment]) {
+        for one in entries {
+            let spec = (one.replica.agent, one.generation);
+            if !self.spec_uses.release(&spec) {
+                continue;
+            }
+            for key in self.specs.remove(&spec).unwrap_or_default() {
+                if self.input_uses.release(&key) {
+                    self.inputs.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// The frames with those latest checkpoints that the runner was not told of. `entries` are the listed ones among `ids`.
+    fn new_checkpoints(
+        &mut self,
+        state: &State,
+        ids: &BTreeSet<PlacementId>,
+        entries: &[Assignment],
+    ) -> Vec<FromManager> {
+        let (before, mut frames) = (take_revisions(&mut self.checkpoints, ids), Vec::new());
         for &Assignment {
             placement, replica, ..
-        } in list
+        } in entries
         {
             let Some(checkpoint) = state.checkpoint(replica) else {
                 continue;
@@ -146,19 +245,15 @@ impl Lists {
         frames
     }
 
-    /// The frames with those pending prefetches that the runner was not told of.
+    /// The frames with those pending prefetches that the runner was not told of. `placements` are the existing ones among `ids`.
     fn new_prefetches(
         &mut self,
-        state: &State,
-        id: ContainerId,
+        ids: &BTreeSet<PlacementId>,
         placements: &[&Placement],
+        is_understood: bool,
     ) -> Vec<FromManager> {
-        let (before, mut frames) = (std::mem::take(&mut self.prefetches), Vec::new());
-        // The runner may have been downgraded since it was asked.
-        let understands = state
-            .container(id)
-            .is_some_and(|one| !one.capabilities.has_old_runner());
-        for placement in placements.iter().filter(|_| understands) {
+        let (before, mut frames) = (take_revisions(&mut self.prefetches, ids), Vec::new());
+        for placement in placements.iter().filter(|_| is_understood) {
             let Some(asked) = placement
                 .prefetch
                 .as_deref()
@@ -166,8 +261,8 @@ impl Lists {
             else {
                 continue;
             };
-            self.prefetches.insert((placement.id, asked.rollout));
-            if !before.contains(&(placement.id, asked.rollout)) {
+            self.prefetches.insert(placement.id, asked.rollout);
+            if before.get(&placement.id) != Some(&asked.rollout) {
                 frames.push(FromManager::Prefetch {
                     placement: placement.id,
                     rollout: asked.rollout,
@@ -199,9 +294,7 @@ impl Lists {
 
     /// The next frame of the list that is under way.
     pub(in crate::session) fn next(&mut self) -> Option<FromManager> {
-        let (Some(under_way), Some(list)) = (&mut self.under_way, &self.told) else {
-            return None;
-        };
+        let under_way = self.under_way.as_mut()?;
         if let Some(frame) = under_way.ahead.pop_front() {
             return Some(frame);
         }
@@ -209,19 +302,33 @@ impl Lists {
             let revision = self.under_way.take()?.revision;
             return Some(FromManager::DesiredChanges { revision, changes });
         }
-        let rest = list.get(under_way.sent..).unwrap_or_default();
-        let part = rest.get(..LIST_PART).unwrap_or(rest);
-        under_way.sent += part.len();
-        let frame = FromManager::Desired {
-            revision: under_way.revision,
-            placements: part.to_vec(),
-            last: part.len() == rest.len(),
-        };
-        if part.len() == rest.len() {
+        let count = under_way.rest.len().min(LIST_PART);
+        let placements = under_way.rest.drain(..count).collect();
+        let (revision, last) = (under_way.revision, under_way.rest.is_empty());
+        if last {
             self.under_way = None;
         }
-        Some(frame)
+        Some(FromManager::Desired {
+            revision,
+            placements,
+            last,
+        })
     }
+}
+
+/// Whether the runner understands prefetches. It may have been downgraded since it was asked for one.
+fn takes_prefetches(state: &State, id: ContainerId) -> bool {
+    state
+        .container(id)
+        .is_some_and(|one| !one.capabilities.has_old_runner())
+}
+
+/// Moves the entries with these ids out of a map.
+fn take_revisions(
+    from: &mut BTreeMap<PlacementId, Revision>,
+    ids: &BTreeSet<PlacementId>,
+) -> BTreeMap<PlacementId, Revision> {
+    ids.iter().filter_map(|id| from.remove_entry(id)).collect()
 }
 
 fn value_of(state: &State, key: &InputKey, keyring: &Keyring) -> Option<Result<InputValue, SecurityError>> {
@@ -234,114 +341,5 @@ fn value_of(state: &State, key: &InputKey, keyring: &Keyring) -> Option<Result<I
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{model::Desired, security::Ca, state::fixture::StateFixture};
-
-    const ID: ContainerId = ContainerId(1);
-
-    /// The frames of the next list.
-    fn frames(lists: &mut Lists, bench: &StateFixture) -> Vec<FromManager> {
-        let keyring = Keyring::of(&Ca::generate("test").unwrap()).unwrap();
-        lists.begin(&bench.state, ID, &keyring);
-        std::iter::from_fn(|| lists.next()).collect()
-    }
-
-    /// How many specs and parts there are, and how many placements.
-    fn counted(frames: &[FromManager]) -> (usize, usize, usize) {
-        let specs = |frame: &&FromManager| matches!(frame, FromManager::Spec { .. });
-        let specs = frames.iter().take_while(specs).count();
-        let mut placements = 0;
-        for (at, frame) in frames.iter().enumerate().skip(specs) {
-            let FromManager::Desired {
-                placements: part,
-                last,
-                ..
-            } = frame
-            else {
-                panic!("{frame:?}");
-            };
-            assert_eq!(*last, at + 1 == frames.len());
-            placements += part.len();
-        }
-        (specs, frames.len() - specs, placements)
-    }
-
-    #[test]
-    fn a_spec_is_sent_once_while_lists_name_it() {
-        let mut bench = StateFixture::with_containers(1);
-        let mut lists = Lists::default();
-        assert_eq!(
-            counted(&frames(&mut lists, &bench)),
-            (0, 1, 0),
-            "the first one comes even if it is empty"
-        );
-        for n in 1..=2 {
-            bench.waiting(n, "", 0);
-            assert!(bench.place(n, 1));
-        }
-        assert_eq!(counted(&frames(&mut lists, &bench)), (2, 1, 2));
-        assert_eq!(frames(&mut lists, &bench), []);
-        bench.desire(1, Desired::Stopped).unwrap();
-        assert_eq!(counted(&frames(&mut lists, &bench)), (0, 1, 2), "it has them");
-        bench.report(1, 1, crate::model::AgentState::Stopped).unwrap();
-        assert_eq!(counted(&frames(&mut lists, &bench)), (0, 1, 1));
-        bench.desire(1, Desired::Running).unwrap();
-        assert!(bench.place(1, 1));
-        assert_eq!(
-            counted(&frames(&mut lists, &bench)),
-            (1, 1, 2),
-            "the list before did not name it"
-        );
-    }
-
-    #[test]
-    fn only_the_changes_of_a_long_list_are_sent_unless_the_runner_is_old() {
-        let mut bench = StateFixture::with_containers(1);
-        for n in 1..=20 {
-            bench.waiting(n, "", 0);
-            assert!(bench.place(n, 1));
-        }
-        let (mut new, mut old) = (Lists::new(CHANGES_VERSION), Lists::new(CHANGES_VERSION - 1));
-        for lists in [&mut new, &mut old] {
-            assert_eq!(counted(&frames(lists, &bench)), (20, 1, 20));
-        }
-        for n in [3, 5] {
-            bench.desire(n, Desired::Stopped).unwrap();
-        }
-        bench.report(1, 5, crate::model::AgentState::Stopped).unwrap();
-        assert_eq!(counted(&frames(&mut old, &bench)), (0, 1, 19));
-        let sent = frames(&mut new, &bench);
-        let [FromManager::DesiredChanges { changes, .. }] = &sent[..] else {
-            panic!("{sent:?}");
-        };
-        let changed: Vec<_> = changes
-            .changed
-            .iter()
-            .map(|one| (one.placement, one.run))
-            .collect();
-        assert_eq!(changed, [(PlacementId(3), false)]);
-        assert_eq!(changes.removed, [PlacementId(5)]);
-    }
-
-    /// Above 4 MiB the last placed agents once did not start, and nothing but a line in a log said so.
-    #[test]
-    fn five_thousand_large_specs_are_told_in_frames_that_fit() {
-        const COUNT: usize = 5_000;
-        let mut bench = StateFixture::with_containers(1);
-        bench.unchecked = true;
-        for n in 1..=COUNT as u64 {
-            bench
-                .deploy(n, |spec| spec.args = vec!["x".repeat(8 << 10)])
-                .unwrap();
-            assert!(bench.place(n, 1));
-        }
-        bench.state.check().unwrap();
-        let frames = frames(&mut Lists::default(), &bench);
-        assert_eq!(counted(&frames), (COUNT, COUNT / LIST_PART, COUNT));
-        for frame in frames {
-            let mut bytes = bytes::BytesMut::new();
-            crate::wire::encode(&frame, &mut bytes, MAX_FRAME_BYTES / 16).unwrap();
-        }
-    }
-}
+#[path = "list_tests.rs"]
+mod tests;

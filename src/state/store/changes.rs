@@ -88,7 +88,10 @@ impl State {
 }
 
 /// The keys under which two tables differ.
-fn differing<K: Ord + Copy, V: PartialEq>(older: &OrdMap<K, V>, newer: &OrdMap<K, V>) -> BTreeSet<K> {
+pub(super) fn differing<K: Ord + Copy, V: PartialEq>(
+    older: &OrdMap<K, V>,
+    newer: &OrdMap<K, V>,
+) -> BTreeSet<K> {
     let items = older.diff(newer).map(|item| match item {
         DiffItem::Add(key, _) | DiffItem::Remove(key, _) => *key,
         DiffItem::Update { new: (key, _), .. } => *key,

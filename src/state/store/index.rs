@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::journal::Journal;
 use crate::{
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, HostName, InputKey, JoinTokenId, MigrationId,
@@ -44,6 +45,8 @@ pub(in crate::state) struct Index {
     /// How many agents have a placement.
     pub placed_agents: usize,
     pub placed: OrdMap<ContainerId, Placed>,
+    /// Not computed from the tables: it is empty after a snapshot has been read.
+    pub journal: Journal,
     pub shared_memory: SharedMemory,
     pub by_replica: ByReplica,
     pub pending: OrdSet<ReplicaId>,

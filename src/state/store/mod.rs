@@ -5,6 +5,7 @@ pub(super) mod idempotency;
 #[cfg(feature = "program")]
 pub(super) mod import;
 pub(super) mod index;
+mod journal;
 pub(super) mod part;
 pub(super) mod sections;
 mod snapshot;

@@ -103,6 +103,7 @@ impl State {
         let written = std::mem::take(&mut self.written);
         let placements = changes_at(written.placements, &before.placements, &self.placements);
         let agents = changes_at(written.agents, &before.agents, &self.agents);
+        self.update_journal(before, &placements, &agents);
         let changed = Changed {
             containers: changes(&before.containers, &self.containers),
             agents: self.changed_agents(before, agents, &placements),

@@ -3,5 +3,6 @@
 mod changes;
 mod codec;
 mod golden;
+mod journal;
 mod replay;
 mod requests;
