@@ -1,4 +1,7 @@
 //! `/api/v1/bundles/{sha256}`: upload, inspect and download bundles. Like an agent's logs, its code is hidden from viewers.
+//!
+//! For a token that is limited to namespaces, a bundle exists only as far as its scope has sent the bytes. Parts that are stored
+//! already are compared and not stored again.
 
 use std::time::SystemTime;
 
@@ -9,6 +12,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::TryStreamExt;
+use subtle::ConstantTimeEq;
 
 use super::{
     App, Routes,
@@ -20,7 +24,7 @@ use crate::{
     blobs::{BlobError, Uploader},
     command::{BundleCommand, Command, Principal, Rejection},
     http::{Code, Problem, body, params::refused, precondition},
-    model::{Blob, BundleId, MAX_BUNDLE_BYTES, digest::Digest},
+    model::{Agent, Blob, BundleId, MAX_BUNDLE_BYTES, Scope, digest::Digest},
     security::Action,
     state,
 };
@@ -35,13 +39,24 @@ fn absent(id: BundleId) -> Problem {
     Problem::new(Code::NotFound, format!("the cluster does not have bundle {id}"))
 }
 
-fn view_of(app: &App, state: &state::State, id: BundleId, bytes: u64) -> BundleView {
+fn is_used_in(state: &state::State, scope: &Scope, id: BundleId) -> bool {
+    let uses = |agent: &Agent| {
+        let specs = agent.history.iter().map(|past| &past.spec).chain([&agent.spec]);
+        specs
+            .flat_map(|spec| spec.stored_bundle_ids())
+            .any(|one| one == id)
+    };
+    state.bundle_user(id).is_some()
+        && (scope.is_cluster() || state.agents_in(scope, None).any(|agent| uses(agent)))
+}
+
+fn view_of(app: &App, state: &state::State, scope: &Scope, id: BundleId, bytes: u64) -> BundleView {
     BundleView {
         sha256: id,
         bytes,
-        received: state.upload_offset(id, bytes),
-        complete: state.usable_bundle(id).is_some(),
-        in_use: state.bundle_user(id).is_some(),
+        received: state.upload_offset_in(scope, id, bytes),
+        complete: state.usable_bundle(id).is_some() && state.shows_bundle(scope, id),
+        in_use: is_used_in(state, scope, id),
         max_part: app.limits().body,
     }
 }
@@ -52,11 +67,15 @@ fn view_of(app: &App, state: &state::State, id: BundleId, bytes: u64) -> BundleV
     params(("sha256" = BundleId, Path), Fresh),
     responses((status = 200, body = BundleView), (status = 404, description = "`not_found`: there is no such bundle")))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let (id, params) = (call.name_in(AT)?, call.params(&["consistency", "min_revision"])?);
     let view = app.view(&params).await?;
-    let bytes = view.state.bundle(id).ok_or_else(|| absent(id))?.bytes;
-    Ok(view.json(&view_of(&app, &view.state, id, bytes)))
+    let (state, scope) = (&view.state, &view.scope);
+    let is_known =
+        |bytes: &u64| state.shows_bundle(scope, id) || state.upload_offset_in(scope, id, *bytes) > 0;
+    let bytes = state.bundle(id).map(|bundle| bundle.bytes).filter(is_known);
+    let bytes = bytes.ok_or_else(|| absent(id))?;
+    Ok(view.json(&view_of(&app, state, scope, id, bytes)))
 }
 
 /// Download a bundle
@@ -71,11 +90,14 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
             to fetch it"),
     ))]
 pub(super) async fn download(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let (id, params) = (call.name_in(AT)?, call.params(&["offset"])?);
     let offset = params.parse("offset", "a number")?.unwrap_or(0);
     let view = app.view(&params).await?;
-    let bundle = view.state.bundle(id).filter(|bundle| bundle.is_complete());
+    let bundle = view
+        .state
+        .bundle(id)
+        .filter(|bundle| bundle.is_complete() && view.state.shows_bundle(&view.scope, id));
     let bundle = bundle.ok_or_else(|| absent(id))?;
     let beyond = || {
         refused(format!(
@@ -108,7 +130,7 @@ pub(super) async fn download(State(app): State<App>, request: Request) -> Result
         (status = 504, description = "`outcome_unknown`: send the part again"),
     ))]
 pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let (id, params): (BundleId, _) = (call.name_in(AT)?, call.params(&["size", "offset"])?);
     call.no_key_for("an upload is safe to repeat: omit `Idempotency-Key`")?;
     precondition::none(call.headers())?;
@@ -124,21 +146,25 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
         ));
     }
     let (by, mut state) = (call.by(), app.view(&params).await?.state);
-    let command = match state.usable_bundle(id) {
+    let scope = params.scope();
+    let command = match state.usable_bundle(id).filter(|_| state.shows_bundle(scope, id)) {
         Some(bundle) if bundle.bytes != bytes => return Err(BlobError::Mismatch.into()),
         Some(_) => state
             .bundle_user(id)
             .is_none()
             .then_some(BundleCommand::Touch(id)),
         None => {
-            let expected = state.upload_offset(id, bytes);
+            let expected = state.upload_offset_in(scope, id, bytes);
+            if expected == 0 {
+                state.payer_of_upload(scope, id, bytes)?;
+            }
             // Log time stands still in an idle cluster.
             state
                 .at(SystemTime::now().into())
                 .room_for_bundle(id, bytes - expected, app.blobs().quota())?;
             require_disk_space(&app, bytes - expected).await?;
             match offset == expected && !part.is_empty() {
-                true => Some(store_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?),
+                true => take_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?,
                 false => None,
             }
         }
@@ -147,7 +173,7 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
         propose(&app, &by, command).await?;
         state = app.view(&params).await?.state;
     }
-    let view = view_of(&app, &state, id, bytes);
+    let view = view_of(&app, &state, scope, id, bytes);
     let status = if view.complete {
         StatusCode::OK
     } else {
@@ -178,6 +204,70 @@ async fn propose(app: &App, by: &Principal, command: BundleCommand) -> Result<()
         Ok(_) | Err(Rejection::Condition { .. } | Rejection::Busy(_)) => Ok(()),
         Err(rejection) => Err(rejection.into()),
     }
+}
+
+/// Returns the command for the uploader's next part, or `None` if the part is ignored.
+async fn take_part(
+    app: &App,
+    by: &Principal,
+    state: &state::State,
+    whole: Blob,
+    offset: u64,
+    part: Bytes,
+) -> Result<Option<BundleCommand>, Problem> {
+    let (id, bytes) = (BundleId(whole.id), whole.bytes);
+    let Some(stored) = state
+        .bundle(id)
+        .filter(|_| offset < state.upload_offset(id, bytes))
+    else {
+        return store_part(app, by, state, whole, offset, part).await.map(Some);
+    };
+    // Another scope has stored this range already.
+    if stored.bytes != bytes {
+        return Err(BlobError::Mismatch.into());
+    }
+    let scope = by.scope().cloned().unwrap_or_default();
+    let Some(length) = state.claimable(&scope, (id, bytes), (offset, part.len() as u64)) else {
+        return Ok(None);
+    };
+    let seen = stored.version;
+    if continues_with(app, stored.parts.clone(), offset, &part[..length as usize]).await? {
+        return Ok(Some(BundleCommand::Claim {
+            id,
+            bytes,
+            offset,
+            length,
+            seen,
+        }));
+    }
+    // The digest of an incomplete bundle is not verified yet, so the stored bytes may be the wrong ones.
+    match stored.is_complete() {
+        true => Err(BlobError::Mismatch.into()),
+        false => Ok(Some(BundleCommand::Discard { id, seen })),
+    }
+}
+
+/// Whether the stored `parts` have these bytes at `offset`. The time does not depend on where they differ.
+async fn continues_with(
+    app: &App,
+    parts: Vec<Blob>,
+    offset: u64,
+    mut wanted: &[u8],
+) -> Result<bool, Problem> {
+    let (mut stored, mut is_same) = (app.blobs().read_parts(parts, offset).await?, true);
+    while !wanted.is_empty() {
+        let Some(bytes) = stored.try_next().await.map_err(unreadable)? else {
+            return Ok(false);
+        };
+        let (head, rest) = wanted.split_at(wanted.len().min(bytes.len()));
+        is_same &= bool::from(head.ct_eq(&bytes[..head.len()]));
+        wanted = rest;
+    }
+    Ok(is_same)
+}
+
+fn unreadable(error: std::io::Error) -> BlobError {
+    error.downcast().unwrap_or_else(BlobError::Io)
 }
 
 /// Stores the next part of the bundle `whole` on a quorum, and returns the command that appends it.
@@ -218,7 +308,6 @@ async fn store_part(
 /// The SHA-256 and size of the stored `parts` followed by `last`.
 async fn digest_of(app: &App, parts: Vec<Blob>, last: &[u8]) -> Result<Blob, Problem> {
     let (mut digest, mut stored) = (Digest::default(), app.blobs().read_parts(parts, 0).await?);
-    let unreadable = |error: std::io::Error| error.downcast().unwrap_or_else(BlobError::Io);
     while let Some(bytes) = stored.try_next().await.map_err(unreadable)? {
         digest.update(&bytes);
     }

@@ -43,7 +43,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
     params(("name" = Name, Path, description = "name or id"), Fresh, Paged),
     responses((status = 200, body = List<CheckpointView>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let (name, params): (Name, _) = (call.name_in(Agent::AT)?, call.params(LIST)?);
     let paging = Paging::of(&params)?;
     let (after, view) = (paging.after::<Revision>()?, app.view(&params).await?);
@@ -105,7 +105,7 @@ fn find(state: &state::State, agent: AgentId, version: Revision) -> Option<(Repl
             to fetch it"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let (name, version): (Name, _) = (call.name_in(Agent::AT)?, version_in(&call)?);
     let params = call.params(&["offset"])?;
     let (offset, view) = (
@@ -155,7 +155,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
         (status = 503, description = "`blob_missing`: the data was corrupted on this manager's disk"),
     ))]
 pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let (name, params): (Name, _) = (
         call.name_in(Agent::AT)?,
         call.params(&["replica", "sha256", "size", "offset"])?,
@@ -276,7 +276,7 @@ async fn commit(
         (status = 409, description = "`busy`: this is the latest checkpoint of a placed replica"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let (name, version): (Name, _) = (call.name_in(Agent::AT)?, version_in(&call)?);
     let params = call.params(&[])?;
     precondition::none(call.headers())?;

@@ -7,8 +7,10 @@ use crate::{
     },
     command::Principal,
     model::{
-        Agent, AgentState, ContainerState, InputKey, Migration, MigrationStep, PlacementRole, Pool, Secret,
-        Timestamp, hub::MailboxId, whole_millis,
+        Agent, AgentState, ContainerState, InputKey, Migration, MigrationStep, PlacementRole, Pool, Scope,
+        Secret, Timestamp,
+        hub::{LetterCounts, MailboxId},
+        whole_millis,
     },
     state::{AuditRecord, MAX_HUB_BYTES, Mailbox, ReplicaStatus, State},
 };
@@ -195,7 +197,13 @@ impl PoolView {
 impl SecretView {
     /// Describes a secret and the agents that use it.
     pub fn new(secret: &Secret, state: &State) -> Self {
+        Self::within(secret, state, &Scope::default())
+    }
+
+    /// Like [`Self::new`], but names only the agents in a scope.
+    pub(super) fn within(secret: &Secret, state: &State, scope: &Scope) -> Self {
         let readers = state.readers(&InputKey::Secret(secret.name.clone()));
+        let readers = readers.filter(|agent| scope.covers(&agent.spec.name));
         Self {
             name: secret.name.clone(),
             version: secret.version,
@@ -215,6 +223,7 @@ impl AuditView {
         };
         let (token, token_name, from) = match &record.by {
             Principal::Token { id, name, from } => (Some(*id), Some(name.clone()), *from),
+            Principal::Member(member) => (Some(member.id), Some(member.name.clone()), member.from),
             Principal::Runner { from, .. } => (None, None, Some(*from)),
             _ => (None, None, None),
         };
@@ -224,6 +233,10 @@ impl AuditView {
             token,
             token_name,
             role: record.role,
+            identity: match &record.by {
+                Principal::Member(member) => member.identity.as_deref().cloned(),
+                _ => None,
+            },
             container,
             container_name: container.and_then(|id| Some(state.container(id)?.name.clone())),
             from,
@@ -266,5 +279,40 @@ impl From<&State> for HubStats {
             inboxes: totals.inboxes as u64,
             counts: totals.counts,
         }
+    }
+}
+
+impl HubStats {
+    /// The totals of a scope. In namespaces, `counts` covers only the mailboxes that still exist.
+    pub(super) fn within(state: &State, scope: &Scope) -> Self {
+        if scope.is_cluster() {
+            return Self::from(state);
+        }
+        let names = scope.namespaces().iter();
+        let mut stats = Self {
+            waiting: 0,
+            dead_letters: state.dead_letters_in(scope, None).count() as u64,
+            bytes: names
+                .map(|name| state.namespace_usage(name.as_str()).mailbox_bytes)
+                .sum(),
+            max_bytes: MAX_HUB_BYTES,
+            subscriptions: 0,
+            inboxes: 0,
+            counts: LetterCounts::default(),
+        };
+        for (id, mailbox) in state.mailboxes_in(scope, MailboxId::FIRST) {
+            stats.waiting += mailbox.usage().messages;
+            stats.subscriptions += mailbox.subscriptions().count() as u64;
+            stats.inboxes += u64::from(matches!(id, MailboxId::Inbox(_)));
+            let (sum, more) = (&mut stats.counts, mailbox.counts);
+            sum.accepted += more.accepted;
+            sum.refused += more.refused;
+            sum.redelivered += more.redelivered;
+            sum.acknowledged += more.acknowledged;
+            sum.dead_lettered += more.dead_lettered;
+            sum.resent += more.resent;
+            sum.purged += more.purged;
+        }
+        stats
     }
 }

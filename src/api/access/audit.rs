@@ -87,8 +87,8 @@ impl Operations {
 #[utoipa::path(get, path = "/api/v1/audit", tag = "cluster",
     operation_id = "audit.list", security(("token" = ["admin"])),
     params(
-        ("token" = Option<Name>, Query, description = "only changes made with the API token that has this name or id, or \
-            denied requests from this container's runner"),
+        ("token" = Option<String>, Query, description = "only changes made with the API token that has this name or id, or by \
+            the person or job with this name or subject, or denied requests from this container's runner"),
         ("object" = Option<Name>, Query, description = "only changes to the object with this name or id"),
         ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or this group of \
             operations, such as `tokens`",
@@ -104,7 +104,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     let params = call.params(ASKED)?;
     let paging = Paging::of(&params)?;
     let filter = AuditFilter {
-        token: params.parse("token", "a name or an id")?,
+        token: params.get("token").map(str::to_owned),
         object: params.parse("object", "a name or an id")?,
         operation: params.parse("operation", "an operation such as `tokens.revoke`")?,
         text: TextFilter::of(&params)?,
@@ -144,7 +144,7 @@ fn page(
 
 /// Selects the records that a request returns.
 struct AuditFilter {
-    token: Option<Name>,
+    token: Option<String>,
     object: Option<Name>,
     operation: Option<Operations>,
     text: TextFilter,
@@ -172,6 +172,7 @@ impl AuditFilter {
             record.object.as_deref(),
             record.name.as_deref(),
             record.token_name.as_deref(),
+            record.identity.as_ref().map(|identity| identity.name.as_str()),
             record.container_name.as_deref(),
             from.as_deref(),
         ];
@@ -179,8 +180,8 @@ impl AuditFilter {
     }
 }
 
-/// Whether the token or the container with this name or id made the request.
-fn is_by(record: &AuditView, wanted: &Name) -> bool {
+/// Whether the token, container, person or job with this name or id made the request.
+fn is_by(record: &AuditView, wanted: &str) -> bool {
     let ids = [
         record.token.map(|id| id.to_string()),
         record.container.map(|id| id.to_string()),
@@ -188,8 +189,12 @@ fn is_by(record: &AuditView, wanted: &Name) -> bool {
     [&record.token_name, &record.container_name]
         .into_iter()
         .flatten()
-        .any(|name| name == wanted)
-        || ids.into_iter().flatten().any(|id| id == wanted.as_str())
+        .any(|name| name.as_str() == wanted)
+        || ids.into_iter().flatten().any(|id| id == wanted)
+        || record
+            .identity
+            .as_ref()
+            .is_some_and(|one| one.name == wanted || one.subject == wanted)
 }
 
 /// The name of the agent, container or engine with this id.

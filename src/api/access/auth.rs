@@ -14,7 +14,7 @@ use super::credential::{Credential, refused};
 use crate::{
     api::App,
     http::{Code, Problem},
-    model::{Name, Role, Timestamp, Token, TokenId},
+    model::{Name, Role, Scope, SsoIdentity, Timestamp, Token, TokenId},
     security::{Action, ApiToken, Validity},
     state::State,
 };
@@ -28,6 +28,12 @@ pub struct Caller {
     pub name: Name,
     /// What its holder may do.
     pub role: Role,
+    /// The namespaces that the token is limited to.
+    pub scope: Scope,
+    /// Whether a viewer may read logs.
+    pub logs: bool,
+    /// The person or job that signed in.
+    pub identity: Option<Arc<SsoIdentity>>,
     /// The lifetime of the browser token that stands in for the API token, if there is one.
     pub browser: Option<Validity>,
 }
@@ -38,6 +44,9 @@ impl Caller {
             token: token.id,
             name: token.name.clone(),
             role: token.role,
+            scope: token.namespaces.clone(),
+            logs: token.logs,
+            identity: token.identity.clone(),
             browser: None,
         }
     }
@@ -224,7 +233,10 @@ mod tests {
                 hash: shown.hash(),
                 expires_at,
                 version: 0,
-                scope: None, namespaces: Default::default(), logs: false, identity: None,
+                scope: None,
+                namespaces: Default::default(),
+                logs: false,
+                identity: None,
             };
             let mut state = State::default();
             let command = Command::Cluster(ClusterCommand::CreateToken(token));

@@ -16,6 +16,7 @@ use crate::{
     api_types::{CaCertificate, CaView, Changed},
     command::{ClusterCommand, Command},
     http::{Problem, precondition},
+    model::Scope,
     security::{Action, Leaf},
 };
 
@@ -24,6 +25,13 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 }
 
 impl App {
+    /// Like [`Self::ca_view`]. A scoped token does not learn whose token requested a rotation.
+    pub(in crate::api) fn ca_view_in(&self, scope: &Scope) -> CaView {
+        let mut view = self.ca_view();
+        view.replacing.take_if(|_| !scope.is_cluster());
+        view
+    }
+
     /// The CA, as this manager sees it.
     pub(in crate::api) fn ca_view(&self) -> CaView {
         let ca = self.keyring().ca();
@@ -48,10 +56,10 @@ impl App {
     params(Local),
     responses((status = 200, body = CaCertificate)))]
 pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
     let shown = CaCertificate {
-        ca: app.ca_view(),
+        ca: app.ca_view_in(&call.caller.scope),
         certificate: app.keyring().ca().trust().pem().to_owned(),
     };
     let revision = app.consensus().state().revision();

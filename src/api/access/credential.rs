@@ -36,7 +36,15 @@ fn bearer_text(headers: &HeaderMap) -> Result<&str, Problem> {
 /// # Errors
 /// `unauthenticated` if it has none.
 pub(super) fn bearer(headers: &HeaderMap) -> Result<ApiToken, Problem> {
-    let token = bearer_text(headers)?.parse();
+    let text = bearer_text(headers)?;
+    // The header of a JWT is a JSON object in base64.
+    if text.starts_with("eyJ") && text.split('.').count() == 3 {
+        return Err(refused(
+            "this API does not accept a JWT as a bearer token: exchange it for an API token with `quorate login --jwt-file`, or \
+             with `POST /api/v1/sso/sign-in`",
+        ));
+    }
+    let token = text.parse();
     token.map_err(|error| refused(&format!("{error}")))
 }
 

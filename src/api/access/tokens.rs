@@ -23,7 +23,7 @@ use crate::{
     command::{ClusterCommand, Command, Outcome, Precondition},
     http::{Code, Problem, precondition},
     model::{
-        CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Token, TokenId,
+        CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Scope, Token, TokenId,
         hub::AddressPattern,
     },
     security::Action,
@@ -114,7 +114,8 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     operation_id = "tokens.create", security(("token" = ["admin"])),
     params(Keyed),
     request_body = TokenRequest,
-    responses((status = 201, body = NewToken), (status = 409, description = "`already_exists`: the name is taken; \
+    responses((status = 201, body = NewToken),
+        (status = 404, description = "`not_found`: there is no such namespace"), (status = 409, description = "`already_exists`: the name is taken; \
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
 pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -122,6 +123,14 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
         Role::Caller => Err(Problem::new(
             Code::InvalidField,
             "a caller token needs its agents: create it with `POST /api/v1/gateway/tokens`",
+        )),
+        Role::Admin | Role::Agent if !asked.namespaces.is_empty() => Err(Problem::new(
+            Code::InvalidField,
+            "only an `operator` or a `viewer` can be limited to namespaces: change `role`, or omit `namespaces`",
+        )),
+        Role::Agent if asked.logs => Err(Problem::new(
+            Code::InvalidField,
+            "the role `agent` cannot read logs: use the role `viewer`, or omit `logs`",
         )),
         _ => Ok((asked, None)),
     })
@@ -160,6 +169,8 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
             name: asked.name,
             role: Role::Caller,
             expires_in_seconds: asked.expires_in_seconds,
+            namespaces: Vec::new(),
+            logs: false,
         };
         Ok((
             token,
@@ -182,6 +193,7 @@ async fn issue<T: DeserializeOwned>(
     let new = app.new_tokens(request.headers())?;
     let asked = resource::make::<Token, T, ()>(app, request, |asked, id| {
         let (asked, scope) = describe(asked)?;
+        let namespaces = Scope::try_from(asked.namespaces);
         let token = Token {
             id,
             name: asked.name,
@@ -190,6 +202,10 @@ async fn issue<T: DeserializeOwned>(
             expires_at: end_of(asked.expires_in_seconds, clock())?,
             version: 0,
             scope,
+            namespaces: namespaces.map_err(|why| Problem::new(Code::InvalidField, why.to_string()))?,
+            // Operators and admins can read logs anyway.
+            logs: asked.logs && asked.role == Role::Viewer,
+            identity: None,
         };
         Ok(((), Command::Cluster(ClusterCommand::CreateToken(token))))
     });

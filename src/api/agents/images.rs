@@ -12,7 +12,7 @@ use crate::{
     api::App,
     engine::{PoolEngine, RegistryLogin},
     http::{Code, Problem, params::Params},
-    model::{Agent, AgentSpec, Engine, EngineState, SpecError, UPLOAD_REGISTRY, registry_of},
+    model::{Agent, AgentSpec, Engine, EngineState, Scope, SpecError, UPLOAD_REGISTRY, registry_of},
     state::State,
 };
 
@@ -25,6 +25,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// Also returns a warning if the agent keeps its digest only because the tag could not be looked up.
 pub(super) async fn with_digest(
     app: &App,
+    scope: &Scope,
     spec: Arc<AgentSpec>,
 ) -> Result<(Arc<AgentSpec>, Option<String>), Problem> {
     if spec.image.is_none() && spec.image_digest.is_none() && spec.image_upload.is_none() {
@@ -36,7 +37,7 @@ pub(super) async fn with_digest(
         return Ok((Arc::new(spec), None));
     };
     let state = Box::pin(app.view(&Params::default())).await?.state;
-    let known = state.find_agent(spec.name.as_str());
+    let known = state.find_agent_in(scope, spec.name.as_str());
     let same = known.filter(|agent| agent.spec.image == spec.image);
     let (names_digest, mut warning) = (given.is_some(), None);
     if registry_of(&image) == UPLOAD_REGISTRY {

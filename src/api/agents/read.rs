@@ -11,10 +11,9 @@ use super::reasons::Reasons;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Fresh, Limited, Paged, Selected, UnlessKnown},
+        openapi::parameters::{Fresh, InNamespace, Limited, Paged, Selected, UnlessKnown},
         request::{
             cached,
-            freshness::LABELLED_LIST,
             read::View,
             resource::{self, Named, Resource},
         },
@@ -25,7 +24,7 @@ use crate::{
         Code, Problem,
         params::{Paging, Params},
     },
-    model::{Agent, AgentId, Name, ObjectKind, Revision},
+    model::{Agent, AgentId, Name, ObjectKind, Revision, Scope},
     plan,
     security::Action,
     state::{self, ReplicaStatus},
@@ -43,7 +42,16 @@ impl Resource for Agent {
     type Key = Name;
     type View = AgentView;
 
-    const LIST: &'static [&'static str] = LABELLED_LIST;
+    const LIST: &'static [&'static str] = &[
+        "consistency",
+        "min_revision",
+        "limit",
+        "continue",
+        "selector",
+        "namespace",
+    ];
+    const SCOPED_READS: bool = true;
+    const SCOPED_WRITES: bool = true;
 
     fn id(number: u64) -> AgentId {
         AgentId(number)
@@ -58,6 +66,18 @@ impl Resource for Agent {
 
     fn all(state: &state::State, after: Option<Name>) -> impl Iterator<Item = &Arc<Self>> {
         state.agents(after.as_ref())
+    }
+
+    fn all_in<'a>(
+        state: &'a state::State,
+        scope: &'a Scope,
+        after: Option<Name>,
+    ) -> impl Iterator<Item = &'a Arc<Self>> {
+        state.agents_in(scope, after.as_ref())
+    }
+
+    fn is_in(&self, _: &state::State, scope: &Scope) -> bool {
+        scope.covers(&self.spec.name)
     }
 
     fn key(&self) -> Name {
@@ -107,7 +127,7 @@ impl Named for Agent {
 #[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.list",
     params(
-        Fresh,
+        InNamespace, Fresh,
         Paged,
         Selected,
     ),
@@ -146,21 +166,33 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
     ),
     responses((status = 200, body = List<PlacementExplanation>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn explain(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(EXPLAIN)?;
     let limit = Paging::of(&params)?.limit;
     let view = app.view(&params).await?;
     let agent = resource::named::<Agent>(&view, &name)?;
     Ok(view.json(&List {
-        items: explanation(&view.state, agent, limit),
+        items: explanation(&view.state, &view.scope, agent, limit),
         next: None,
         revision: view.state.revision(),
     }))
 }
 
-pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> Vec<PlacementExplanation> {
-    let verdicts = plan::explain(state, agent).into_iter().take(limit);
+pub(super) fn explanation(
+    state: &state::State,
+    scope: &Scope,
+    agent: &Agent,
+    limit: usize,
+) -> Vec<PlacementExplanation> {
+    let verdicts = plan::explain(state, agent).into_iter();
+    let verdicts = verdicts
+        .filter(|(id, _)| {
+            state
+                .container(*id)
+                .is_none_or(|one| state.shows_container(scope, one))
+        })
+        .take(limit);
     let explained = verdicts.map(|(id, verdict)| PlacementExplanation {
         container: id,
         container_name: state.container(id).map(|container| container.name.clone()),
@@ -179,7 +211,7 @@ pub(super) fn explanation(state: &state::State, agent: &Agent, limit: usize) -> 
     params(("name" = Name, Path, description = "name or id"), Fresh),
     responses((status = 200, body = List<GenerationView>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(in crate::api) async fn history(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["consistency", "min_revision"])?;
     let view = app.view(&params).await?;

@@ -90,7 +90,8 @@ pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> 
     let (mut spec, body) = change.spec().await?;
     if let Some(release) = Release::of_call(&change.call) {
         let name: Name = change.call.name_in(Agent::AT)?;
-        let current = |state: &state::State| Some(json!(Agent::of(state, Agent::find(state, &name)?)?.spec));
+        let scope = &change.call.caller.scope;
+        let current = |state: &state::State| Some(json!(state.find_agent_in(scope, &name)?.spec));
         if let Some(whole) = release
             .complete(&change.app, "AgentSpec", &body, &current)
             .await?
@@ -303,7 +304,7 @@ struct Change {
 
 impl Change {
     async fn admit(app: App, request: Request) -> Result<Self, Problem> {
-        let call = app.admit(request, Agent::WRITE).await?;
+        let call = app.admit_scoped(request, Agent::WRITE).await?;
         let params = call.params(&["dry_run"])?;
         let mut trial = None;
         if params.flag("dry_run")? {
@@ -329,7 +330,7 @@ impl Change {
     }
 
     async fn with_digest(&mut self, spec: Arc<AgentSpec>) -> Result<Arc<AgentSpec>, Problem> {
-        let (spec, warning) = with_digest(&self.app, spec).await?;
+        let (spec, warning) = with_digest(&self.app, &self.call.caller.scope, spec).await?;
         if let Some(trial) = &mut self.trial {
             trial.warning = warning;
         }
@@ -368,7 +369,7 @@ impl Trial {
     }
 
     fn plan(self, id: AgentId, command: &Command) -> Result<Response, Problem> {
-        let after = plan::dry_run(&self.view.state, command, id)?;
+        let after = plan::dry_run_in(&self.view.state, &self.view.scope, command, id)?;
         let agent = after.agent(id);
         let live = after.placements_of(id).filter(|one| !one.is_terminal());
         let stopped =
@@ -377,7 +378,7 @@ impl Trial {
             agent: agent.map(|agent| agent.whole_view(&after)),
             stops: stopped.count(),
             explanation: agent
-                .map(|agent| explanation(&after, agent, DEFAULT_LIMIT))
+                .map(|agent| explanation(&after, &self.view.scope, agent, DEFAULT_LIMIT))
                 .unwrap_or_default(),
             warning: self.warning.clone(),
         }))

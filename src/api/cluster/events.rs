@@ -12,7 +12,7 @@ use crate::{
     api::{
         App, Routes,
         cluster::queries::filters::{AnyOf, TextFilter},
-        openapi::parameters::{EventSearch, Fresh, Kind, LastEvent, Paged},
+        openapi::parameters::{EventSearch, Fresh, InNamespace, Kind, LastEvent, Paged},
         released::Release,
         request::{
             read::View,
@@ -24,7 +24,7 @@ use crate::{
         Code, Problem,
         params::{Paging, Params, write_continue},
     },
-    model::{Event, EventId, EventType, Name, ObjectKind, Subject, Tables, text::without_output},
+    model::{Event, EventId, EventType, Name, ObjectKind, Scope, Subject, Tables, text::without_output},
     security::Action,
     state,
 };
@@ -43,6 +43,7 @@ const ASKED: &[&str] = &[
     "event",
     "q",
     "watch",
+    "namespace",
 ];
 
 /// How many events one look at the state goes through at most, and about how many bytes it sends: what a client does
@@ -57,6 +58,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 /// Selects the events that a request returns.
 #[derive(Debug, Clone, Default)]
 struct EventFilter {
+    scope: Scope,
     kind: Option<ObjectKind>,
     object: Option<Object>,
     types: AnyOf<EventType>,
@@ -92,6 +94,7 @@ impl EventFilter {
             "`container`, `agent`, `engine`, `breaker`, `pool`, `mailbox` or `cluster`",
         )?;
         Ok(Self {
+            scope: params.scope().clone(),
             kind: kind.map(|EventSubjectKind(kind)| kind),
             object: name.map(|name| Object {
                 subject: subject(&name),
@@ -107,7 +110,8 @@ impl EventFilter {
         let meant = |object: &Object| {
             object.subject == Some(event.subject) || event.name.as_ref() == Some(&object.name)
         };
-        self.kind.is_none_or(|kind| event.subject.kind() == kind)
+        self.scope.shows_event(event)
+            && self.kind.is_none_or(|kind| event.subject.kind() == kind)
             && self.object.as_ref().is_none_or(meant)
             && self.types.accepts(&event.what)
             && (self.text.is_empty() || self.has_text(event))
@@ -152,7 +156,7 @@ fn subject(id: &str) -> Option<Subject> {
         ("object" = Option<Name>, Query, description = "only events about objects with this name or id"),
         ("watch" = Option<bool>, Query, description = "stream events, starting after `Last-Event-ID` or `after`, or from now \
             if neither is set; `bookmark` events report the starting position, and the current position while idle"),
-        Fresh,
+        InNamespace, Fresh,
         Paged,
         LastEvent,
     ),
@@ -160,7 +164,7 @@ fn subject(id: &str) -> Option<Subject> {
             content((List<EventView> = "application/json"), (StreamMessage = "text/event-stream"))),
         (status = 410, description = "`events_gone`: the events are no longer retained; all events after `oldest` are available")))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(ASKED)?;
     let wanted = EventFilter {
         release: Release::of_call(&call),

@@ -20,15 +20,16 @@ use crate::{
         request::{cached, context, freshness::only_local, headers::QUORATE_SOURCE},
     },
     api_types::{
-        BlobUsage, CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView, MassSilenceView,
-        TransferRequest,
+        BackupStatus, BlobUsage, CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView,
+        MassSilenceView, TransferRequest,
     },
     blobs::RemovalCheck,
     cache::Reader,
     consensus::{DEADLINE, MembershipError, ReadError},
     http::{Code, Problem, precondition},
-    model::ManagerId,
+    model::{ManagerId, Scope},
     security::Action,
+    state,
     task::run_blocking,
 };
 
@@ -53,11 +54,12 @@ pub(in crate::api) fn local(mut response: Response) -> Response {
     params(Local),
     responses((status = 200, body = ClusterStatus)))]
 pub(in crate::api) async fn status(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
     let (status, managers) = app.roll_call().take().await;
     let state = app.consensus().state();
-    let answer = ClusterStatus {
+    let scope = &call.caller.scope;
+    let mut answer = ClusterStatus {
         cluster_id: state.cluster_id().map(str::to_owned),
         answered_by: status.id,
         leader: status.leader,
@@ -70,11 +72,27 @@ pub(in crate::api) async fn status(State(app): State<App>, request: Request) -> 
             quota: app.blobs().quota(),
         },
         breaker: state.breaker().open.as_ref().map(MassSilenceView::from),
-        ca: Some(app.ca_view()),
+        ca: Some(app.ca_view_in(scope)),
         cache: app.cache().map(cache_view),
         backups: super::backup::status_of(&state),
     };
+    if !scope.is_cluster() {
+        reduce(&mut answer, &state, scope);
+    }
     Ok(local(context::json(StatusCode::OK, state.revision(), &answer)))
+}
+
+/// Keeps what a client needs to find the managers, and replaces the cluster's storage with that of the scope.
+fn reduce(status: &mut ClusterStatus, state: &state::State, scope: &Scope) {
+    let names = scope.namespaces().iter();
+    status.blobs.bytes = names
+        .map(|name| state.namespace_usage(name.as_str()).blob_bytes)
+        .sum();
+    (status.backups, status.cache) = (BackupStatus::default(), None);
+    for manager in &mut status.managers {
+        (manager.blobs, manager.adoption_problem) = (None, None);
+        manager.export_problems.clear();
+    }
 }
 
 fn cache_view(reader: &Reader) -> CacheView {

@@ -11,8 +11,8 @@ use zeroize::Zeroizing;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Excluding, Expecting, Fresh, Keyed, Paged},
-        request::{context::Origin, freshness::LIST, write::Accepted},
+        openapi::parameters::{Excluding, Expecting, Fresh, InNamespace, Keyed, Paged},
+        request::{context::Origin, freshness::NAMESPACED_LIST, write::Accepted},
     },
     api_types::{Changed, ConfigBytes, List, SecretView},
     command::{Command, SecretCommand},
@@ -32,19 +32,20 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 /// Returns names and versions, never values.
 #[utoipa::path(get, path = "/api/v1/secrets", tag = "secrets",
     operation_id = "secrets.list",
-    params(Fresh, Paged),
+    params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<SecretView>)))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let params = app.admit(request, Action::Read).await?.params(LIST)?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
     let after = paging.after::<Name>()?;
     let view = app.view(&params).await?;
     Ok(view.list(
         &paging,
-        view.state.secrets(after.as_ref()),
+        view.state.secrets_in(&view.scope, after.as_ref()),
         |_, _| None,
         |secret| secret.name.to_string(),
-        |secret| SecretView::new(secret, &view.state),
+        |secret| SecretView::within(secret, &view.state, &call.caller.scope),
     ))
 }
 
@@ -62,7 +63,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 413, description = "`too_large`: the value exceeds 64 KiB"),
     ))]
 pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
     let condition = match precondition::excluded(call.headers())? {
@@ -119,7 +120,7 @@ async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
@@ -140,9 +141,11 @@ pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> 
 }
 
 async fn write(app: &App, origin: Origin, name: &Name, command: SecretCommand) -> Result<Accepted, Problem> {
+    let scope = origin.by.scope().cloned().unwrap_or_default();
     let written = app.write(origin, Command::Secret(command), |state| {
-        let secret = state.secret(name)?;
-        Some((secret.version, serde_json::json!(SecretView::new(secret, state))))
+        let secret = state.secret(name).filter(|_| scope.covers(name))?;
+        let shown = SecretView::within(secret, state, &scope);
+        Some((secret.version, serde_json::json!(shown)))
     });
     written.await
 }

@@ -12,8 +12,10 @@ use serde_json::Value;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Excluding, Expecting, Fresh, Keyed, LastValue, Paged, UnlessKnown},
-        request::{freshness::LIST, headers::QUORATE_REVISION, watch},
+        openapi::parameters::{
+            Excluding, Expecting, Fresh, InNamespace, Keyed, LastValue, Paged, UnlessKnown,
+        },
+        request::{freshness::NAMESPACED_LIST, headers::QUORATE_REVISION, watch},
     },
     api_types::{Changed, ConfigBytes, ConfigPut, ConfigValue, ConfigView, List, StreamMessage},
     command::{Command, ConfigCommand, Outcome},
@@ -23,7 +25,7 @@ use crate::{
         precondition::{self, Unless},
         semantics,
     },
-    model::{Config, MAX_CONFIG_BYTES, MAX_CONTENT_TYPE_BYTES, Name, Revision},
+    model::{Config, MAX_CONFIG_BYTES, MAX_CONTENT_TYPE_BYTES, Name, Revision, Scope},
     security::Action,
     state,
 };
@@ -68,17 +70,17 @@ fn absent(name: &Name) -> Problem {
 #[utoipa::path(get, path = "/api/v1/configs", tag = "configs",
     operation_id = "configs.list",
     params(
-        Fresh,
+        InNamespace, Fresh,
         Paged,
     ),
     responses((status = 200, body = List<ConfigView>)))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(LIST)?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
     let after = paging.after::<Name>()?;
     let view = app.view(&params).await?;
-    let configs = view.state.configs(after.as_ref());
+    let configs = view.state.configs_in(&view.scope, after.as_ref());
     let key = |config: &Config| config.name.to_string();
     Ok(view.list(
         &paging,
@@ -112,7 +114,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     ))]
 pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     // Who may change a value may see it.
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     let params = call.params(GET)?;
     let (told, unless) = (
@@ -127,7 +129,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
 
 async fn read(app: &App, unless: &Unless, name: &Name, params: &Params) -> Result<Response, Problem> {
     let view = app.view(params).await?;
-    let Some(config) = view.state.config(name) else {
+    let Some(config) = view.state.config(name).filter(|_| view.scope.covers(name)) else {
         return Err(absent(name).header(QUORATE_REVISION, view.state.revision().into()));
     };
     unless.check(config.version)?;
@@ -183,7 +185,7 @@ fn kind(content_type: &str) -> HeaderValue {
         (status = 413, description = "`too_large`: the value exceeds 256 KiB"),
     ))]
 pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
     let condition = match precondition::excluded(call.headers())? {
@@ -203,7 +205,10 @@ pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Res
         value: Bytes::copy_from_slice(&value),
         condition,
     });
-    let accepted = app.write(origin, command, |state| current(state, &name)).await?;
+    let scope = &call.caller.scope;
+    let accepted = app
+        .write(origin, command, |state| current(state, scope, &name))
+        .await?;
     let Outcome::ConfigPut { created } = accepted.outcome else {
         return Err(accepted.unexpected());
     };
@@ -223,8 +228,8 @@ pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Res
     ))
 }
 
-fn current(state: &state::State, name: &Name) -> Option<(Revision, Value)> {
-    let config = state.config(name)?;
+fn current(state: &state::State, scope: &Scope, name: &Name) -> Option<(Revision, Value)> {
+    let config = state.config(name).filter(|_| scope.covers(name))?;
     let shown = serde_json::to_value(ConfigValue::from(config.as_ref())).ok()?;
     Some((config.version, shown))
 }
@@ -272,7 +277,7 @@ pub(in crate::api) fn content_type(headers: &HeaderMap) -> Result<String, Proble
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
@@ -282,7 +287,10 @@ pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> 
         name: name.clone(),
         condition,
     });
-    let accepted = app.write(origin, command, |state| current(state, &name)).await?;
+    let scope = &call.caller.scope;
+    let accepted = app
+        .write(origin, command, |state| current(state, scope, &name))
+        .await?;
     let revision = accepted.revision;
     Ok(accepted.json(StatusCode::OK, &Changed { revision }))
 }

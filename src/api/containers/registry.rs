@@ -21,7 +21,7 @@ use crate::{
     api_types::{Changed, ContainerRequest, ContainerView, CordonRequest, Created, LabelRequest, List},
     command::{Command, ContainerCommand, Outcome},
     http::Problem,
-    model::{Container, ContainerId, Name, ObjectKind, Resources, Revision},
+    model::{Container, ContainerId, Name, Networks, ObjectKind, Resources, Revision, Scope},
     state,
 };
 
@@ -35,6 +35,7 @@ impl Resource for Container {
     type View = ContainerView;
 
     const LIST: &'static [&'static str] = LABELLED_LIST;
+    const SCOPED_READS: bool = true;
 
     fn id(number: u64) -> ContainerId {
         ContainerId(number)
@@ -49,6 +50,40 @@ impl Resource for Container {
 
     fn all(state: &state::State, after: Option<ContainerId>) -> impl Iterator<Item = &Arc<Self>> {
         state.containers(after)
+    }
+
+    /// A scope's list has only the containers in which its namespaces may place agents, so that clients build for the right ones.
+    fn all_in<'a>(
+        state: &'a state::State,
+        scope: &'a Scope,
+        after: Option<ContainerId>,
+    ) -> impl Iterator<Item = &'a Arc<Self>> {
+        state.containers(after).filter(move |container| {
+            let mut own = scope
+                .namespaces()
+                .iter()
+                .filter_map(|name| state.namespace(name.as_str()));
+            let is_usable = own.any(|one| one.spec.containers.failing(|key| container.fact(key)).is_none());
+            scope.is_cluster() || is_usable && container.is_in(state, scope)
+        })
+    }
+
+    fn is_in(&self, state: &state::State, scope: &Scope) -> bool {
+        state.shows_container(scope, self)
+    }
+
+    fn reduce(view: &mut ContainerView, state: &state::State, scope: &Scope) {
+        let agents = state
+            .placements_in(view.id)
+            .filter_map(|one| state.agent(one.replica.agent));
+        view.agents = agents.filter(|agent| scope.covers(&agent.spec.name)).count();
+        view.networks = Networks::default();
+        if let Some(drain) = &mut view.drain {
+            Arc::make_mut(drain).obstacle = None;
+        }
+        if let Some(host) = &mut view.assessment {
+            Arc::make_mut(host).set_aside = None;
+        }
     }
 
     fn key(&self) -> ContainerId {

@@ -46,10 +46,14 @@ fn policy_view(state: &state::State) -> ImagePolicyView {
         (status = 304, description = "The version matches `If-None-Match`"),
     ))]
 pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;
-    let policy = policy_view(&view.state);
+    let mut policy = policy_view(&view.state);
+    if let Some(policy) = policy.policy.as_mut().filter(|_| !view.scope.is_cluster()) {
+        policy.registry_secret = None;
+        policy.registry_logins.clear();
+    }
     Ok(view.object(&unless, policy.version, &policy))
 }
 

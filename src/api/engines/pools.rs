@@ -1,6 +1,6 @@
 //! `/api/v1/pools`. Whoever changes one starts any image on an engine, on any of its networks: that is for admins.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
     extract::{Request, State},
@@ -16,10 +16,10 @@ use crate::{
         released::Release,
         request::resource::{self, Named, Resource},
     },
-    api_types::{Changed, Created, HIDDEN, List, PoolView},
+    api_types::{Changed, Created, HIDDEN, List, PoolState, PoolView},
     command::{Command, Outcome, PoolCommand},
     http::{Problem, body},
-    model::{Name, ObjectKind, Pool, PoolId, PoolSpec, Revision},
+    model::{HostInfo, Name, ObjectKind, Pool, PoolId, PoolSpec, Revision, Scope},
     security::Action,
     state,
 };
@@ -34,6 +34,7 @@ impl Resource for Pool {
     type View = PoolView;
 
     const WRITE: Action = Action::Admin;
+    const SCOPED_READS: bool = true;
 
     fn id(number: u64) -> PoolId {
         PoolId(number)
@@ -50,6 +51,30 @@ impl Resource for Pool {
         state.pools().filter(move |pool| Some(pool.id) > after)
     }
 
+    fn all_in<'a>(
+        state: &'a state::State,
+        scope: &'a Scope,
+        after: Option<PoolId>,
+    ) -> impl Iterator<Item = &'a Arc<Self>> {
+        let images = images_in(state, scope);
+        Self::all(state, after).filter(move |pool| serves(&pool.spec, state, scope, &images))
+    }
+
+    fn is_in(&self, state: &state::State, scope: &Scope) -> bool {
+        serves(&self.spec, state, scope, &images_in(state, scope))
+    }
+
+    fn reduce(view: &mut PoolView, _: &state::State, _: &Scope) {
+        // The reason for growing or shrinking can name any agent.
+        if view.state != PoolState::Failing {
+            view.reason.clear();
+        }
+        let spec = Arc::make_mut(&mut view.spec);
+        spec.registry_secret = None;
+        spec.volumes.clear();
+        spec.env.clear();
+    }
+
     fn key(&self) -> PoolId {
         self.id
     }
@@ -62,6 +87,34 @@ impl Resource for Pool {
         let env = &mut Arc::make_mut(&mut view.spec).env;
         env.values_mut().for_each(|value| HIDDEN.clone_into(value));
     }
+}
+
+/// The image keys of a scope's agents. The whole cluster needs none.
+fn images_in(state: &state::State, scope: &Scope) -> BTreeSet<String> {
+    if scope.is_cluster() {
+        return BTreeSet::new();
+    }
+    let agents = state.agents_in(scope, None);
+    agents.filter_map(|agent| agent.spec.image_key()).collect()
+}
+
+/// Whether a pool's containers can take agents of a scope that uses these `images`.
+fn serves(pool: &PoolSpec, state: &state::State, scope: &Scope, images: &BTreeSet<String>) -> bool {
+    if scope.is_cluster() {
+        return true;
+    }
+    if pool.is_for_image() {
+        return images.contains(&pool.image_key());
+    }
+    let mut own = scope
+        .namespaces()
+        .iter()
+        .filter_map(|name| state.namespace(name.as_str()));
+    own.any(|namespace| {
+        let failing = namespace.spec.containers.failing(|key| pool.labels.get(key));
+        // Only a container's runner can report these.
+        failing.is_none_or(|term| HostInfo::decides(term) || term.starts_with("cap."))
+    })
 }
 
 impl Named for Pool {

@@ -19,7 +19,7 @@ use crate::{
     api::{
         App, Routes,
         access::auth::clock,
-        openapi::parameters::{Fresh, Keyed, OfOwner, Paged},
+        openapi::parameters::{Fresh, InNamespace, Keyed, OfOwner, Paged},
         request::{
             context::{self, Origin},
             freshness::READ,
@@ -34,7 +34,7 @@ use crate::{
         params::{Paging, write_continue},
     },
     model::{
-        Name,
+        Name, Scope,
         hub::{DeadLetter, DeadReason, Delivery, HubErrorKind, MAX_BATCH},
     },
     security::Action,
@@ -59,15 +59,15 @@ fn is_of(name: Option<&Name>, dead: &DeadLetter) -> bool {
 /// Oldest first. Payloads over 64 KiB are omitted.
 #[utoipa::path(get, path = "/api/v1/hub/dead-letters", tag = "hub",
     operation_id = "dead_letters.list", security(("token" = ["operator"])),
-    params(OfOwner, Fresh, Paged),
+    params(OfOwner, InNamespace, Fresh, Paged),
     responses((status = 200, body = List<DeadLetterView>)))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let params = app.admit(request, Action::Write).await?.params(OF_OWNER)?;
+    let params = app.admit_scoped(request, Action::Write).await?.params(OF_OWNER)?;
     let (paging, name) = (Paging::of(&params)?, params.parse::<Name>("name", "a name")?);
     let after = paging.after::<u64>()?;
     let view = app.view(&params).await?;
     let (mut items, mut bytes, mut last, now) = (Vec::new(), 0, None, clock());
-    let mut all = view.state.dead_letters(after);
+    let mut all = view.state.dead_letters_in(&view.scope, after);
     for dead in all.by_ref().take(SCAN_AT_MOST) {
         last = Some(dead.number);
         if is_of(name.as_ref(), dead) {
@@ -98,7 +98,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 404, description = "`not_found`: there is no such dead letter"),
     ))]
 pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let not_a_number = |_| {
         Problem::new(
             Code::InvalidName,
@@ -108,7 +108,9 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
     let number: u64 = call.name_in(AT).map_err(not_a_number)?;
     let view = app.view(&call.params(READ)?).await?;
     let absent = || Problem::new(Code::NotFound, format!("there is no dead letter {number}"));
-    let mut dead = DeadLetter::clone(view.state.dead_letter(number).ok_or_else(absent)?);
+    let found = view.state.dead_letter(number);
+    let found = found.filter(|dead| view.scope.covers_address(&dead.address));
+    let mut dead = DeadLetter::clone(found.ok_or_else(absent)?);
     let mut whole = Delivery::first(dead.message);
     let payload_lost = match app.hub().load_payload(&mut whole).await {
         Ok(()) => false,
@@ -149,14 +151,20 @@ pub(super) async fn purge(State(app): State<App>, request: Request) -> Result<Re
     change(&app, request, HubCommand::Purge, every_one).await
 }
 
-fn every_one(state: &state::State, name: Option<&Name>) -> Vec<u64> {
-    let all = state.dead_letters(None).filter(|dead| is_of(name, dead));
+fn every_one(state: &state::State, scope: &Scope, name: Option<&Name>) -> Vec<u64> {
+    let all = state
+        .dead_letters_in(scope, None)
+        .filter(|dead| is_of(name, dead));
     all.map(|dead| dead.number).collect()
 }
 
 /// Those that have a receiver and a payload. Where none has, it is the first of the others: its refusal says why.
-fn deliverable(state: &state::State, name: Option<&Name>) -> Vec<u64> {
-    let all = || state.dead_letters(None).filter(|dead| is_of(name, dead));
+fn deliverable(state: &state::State, scope: &Scope, name: Option<&Name>) -> Vec<u64> {
+    let all = || {
+        state
+            .dead_letters_in(scope, None)
+            .filter(|dead| is_of(name, dead))
+    };
     let mut listens = BTreeMap::new();
     let found = all().filter(|&dead| {
         dead.reason != DeadReason::PayloadLost
@@ -181,9 +189,11 @@ fn count_of(accepted: &Accepted) -> Result<u64, Problem> {
 /// Proposes a resend or a purge. A letter whose payload was lost is resent only if a manager has the file again.
 async fn write(app: &App, origin: Origin, command: HubCommand) -> Result<Accepted, Problem> {
     if let HubCommand::Resend(numbers) = &command {
+        let scope = origin.by.scope().cloned().unwrap_or_default();
         let state = app.consensus().read().await?;
         for &number in numbers {
             if let Some(dead) = state.dead_letter(number)
+                && scope.covers_address(&dead.address)
                 && dead.reason == DeadReason::PayloadLost
                 && let Err(why) = app
                     .hub()
@@ -204,9 +214,9 @@ async fn change(
     app: &App,
     request: Request,
     command: fn(Vec<u64>) -> HubCommand,
-    choose: fn(&state::State, Option<&Name>) -> Vec<u64>,
+    choose: fn(&state::State, &Scope, Option<&Name>) -> Vec<u64>,
 ) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     call.params(&[])?;
     let (DeadLettersRequest { numbers, all, name }, body) = call.json().await?;
     let origin = call.origin(&body)?;
@@ -227,8 +237,9 @@ async fn change(
         state = app.consensus().read().await?;
     }
     let (mut revision, mut count) = (state.revision(), 0);
+    let scope = call.caller.scope.clone();
     // There may be a million.
-    let numbers = spawn_blocking(move || choose(&state, name.as_ref())).await;
+    let numbers = spawn_blocking(move || choose(&state, &scope, name.as_ref())).await;
     let numbers =
         numbers.map_err(|_| Problem::new(Code::Stopping, "this manager is stopping: use another manager"))?;
     for some in numbers.chunks(MAX_BATCH) {

@@ -86,7 +86,7 @@ fn find<'a>(
     params(("name" = Name, Path, description = "name or id"), KeyFilters, Fresh, Paged),
     responses((status = 200, body = List<KeyView>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&[
         "prefix",
@@ -174,7 +174,7 @@ fn backlog(state: &state::State, agent: &Agent, owner: &StateOwner) -> (Usage, U
         (status = 404, description = "`not_found`: there is no such agent or key, or the replica has no state"),
     ))]
 pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["key", "replica", "consistency", "min_revision"])?;
     let (owner, view) = (owner_in(&params)?, app.view(&params).await?);
@@ -226,7 +226,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
         (status = 412, description = "`precondition_failed`: the version does not match"),
     ))]
 pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let (agent, owner) = (
         call.name_in::<Name>(Agent::AT)?,
         owner_in(&call.params(&["key", "replica"])?)?,
@@ -275,15 +275,14 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
         (status = 412, description = "`precondition_failed`: the version does not match"),
     ))]
 pub(super) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
-    let (agent, owner) = (
-        call.name_in::<Name>(Agent::AT)?,
-        owner_in(&call.params(&["key", "replica"])?)?,
-    );
+    let mut call = app.admit_scoped(request, Action::Write).await?;
+    let agent: Name = call.name_in(Agent::AT)?;
+    let params = call.params(&["key", "replica"])?;
+    let owner = owner_in(&params)?;
     let condition = precondition::for_change(call.headers())?;
     let body = call.bytes(0).await?;
     let origin = call.origin(&body)?;
-    let view = app.view(&Params::default()).await?;
+    let view = app.view(&params).await?;
     // A retry gets the first response, although the key is gone.
     if origin
         .key

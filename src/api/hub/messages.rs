@@ -47,7 +47,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 
 /// Serves a call that sends. `?inbox=` names its inbox.
 async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let params = call.params(known)?;
     let inbox = params.parse("inbox", "a name")?;
     call.key(&[])?;
@@ -66,7 +66,7 @@ async fn sending(app: &App, request: Request, verb: HubVerb, known: &[&str]) -> 
 
 /// Serves a call that reads the inbox in its path. A repeat does no harm, so a key is passed over.
 async fn reading(app: &App, request: Request, verb: HubVerb) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let inbox = call.name_in(INBOXES)?;
     let params = call.params(&[])?;
     call.key(&[])?;
@@ -193,13 +193,16 @@ pub(in crate::api) async fn ask(State(app): State<App>, request: Request) -> Res
         (status = 422, description = "`invalid_spec`: a value in `mailbox` is out of range"),
     ))]
 pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(INBOXES)?;
     call.params(&[])?;
     let (mut asked, body) = call.json_or_default::<InboxRequest>().await?;
     if let Some(release) = Release::of_call(&call) {
+        let is_own = call.caller.scope.covers(&name);
         let current = |state: &state::State| {
-            let inbox = state.mailbox(&MailboxId::Inbox(name.clone()))?;
+            let inbox = state
+                .mailbox(&MailboxId::Inbox(name.clone()))
+                .filter(|_| is_own)?;
             Some(json!(InboxRequest {
                 subscribe: inbox.subscriptions().cloned().collect(),
                 mailbox: inbox.policy,
@@ -244,7 +247,7 @@ pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Resul
         (status = 404, description = "`not_found`: there is no such inbox"),
     ))]
 pub(super) async fn delete_inbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name = call.name_in(INBOXES)?;
     call.params(&[])?;
     let command = Command::Hub(HubCommand::DeleteInbox(name));
@@ -266,7 +269,7 @@ pub(super) async fn delete_inbox(State(app): State<App>, request: Request) -> Re
         (status = 404, description = "`not_found`: the address names no agent, replica or inbox"),
     ))]
 pub(super) async fn purge_mailbox(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     call.params(&[])?;
     let (PurgeMailboxRequest { address }, body) = call.json().await?;
     let command = Command::Hub(HubCommand::PurgeMailbox(address));

@@ -13,8 +13,8 @@ use crate::{
     api::{
         App, Routes,
         access::auth::clock,
-        openapi::parameters::{Fresh, OfOwner, Paged},
-        request::freshness::{LIST, READ},
+        openapi::parameters::{Fresh, InNamespace, OfOwner, Paged},
+        request::freshness::{NAMESPACED_LIST, READ},
     },
     api_types::{HubStats, List, MailboxView, TopicView},
     http::{
@@ -22,7 +22,7 @@ use crate::{
         params::{Paging, write_continue},
     },
     model::{
-        Name,
+        Name, Scope,
         hub::{MailboxId, TopicPattern},
     },
     security::Action,
@@ -30,7 +30,14 @@ use crate::{
 };
 
 /// The parameters of a list that may be of one agent or inbox.
-pub(super) const OF_OWNER: &[&str] = &["consistency", "min_revision", "limit", "continue", "name"];
+pub(super) const OF_OWNER: &[&str] = &[
+    "consistency",
+    "min_revision",
+    "limit",
+    "continue",
+    "name",
+    "namespace",
+];
 
 /// The subscribers that are named of one pattern.
 const NAMED: usize = 100;
@@ -53,13 +60,14 @@ impl FromStr for Last {
 /// The mailboxes behind `after`, and no more than `most`: all, or those of the agent and the inbox with a name.
 fn mailbox_ids(
     state: &state::State,
+    scope: &Scope,
     name: Option<Name>,
     after: Option<MailboxId>,
     most: usize,
 ) -> Vec<MailboxId> {
     let is_later = |id: &MailboxId| after.as_ref().is_none_or(|after| id > after);
     let Some(name) = name else {
-        let all = state.mailboxes(after.clone().unwrap_or(MailboxId::FIRST));
+        let all = state.mailboxes_in(scope, after.clone().unwrap_or(MailboxId::FIRST));
         return all
             .map(|(id, _)| id.clone())
             .filter(is_later)
@@ -67,10 +75,11 @@ fn mailbox_ids(
             .collect();
     };
     let of_agent = state
-        .find_agent(&name)
+        .find_agent_in(scope, &name)
         .into_iter()
         .flat_map(|agent| state.mailboxes_of(agent.id));
-    let inbox = Some(MailboxId::Inbox(name)).filter(|id| state.mailbox(id).is_some());
+    let is_own = scope.covers(&name);
+    let inbox = Some(MailboxId::Inbox(name)).filter(|id| is_own && state.mailbox(id).is_some());
     of_agent
         .map(|(id, _)| id.clone())
         .chain(inbox)
@@ -85,16 +94,16 @@ fn mailbox_ids(
 /// subscription.
 #[utoipa::path(get, path = "/api/v1/hub/mailboxes", tag = "hub",
     operation_id = "mailboxes.list",
-    params(OfOwner, Fresh, Paged),
+    params(OfOwner, InNamespace, Fresh, Paged),
     responses((status = 200, body = List<MailboxView>)))]
 pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let params = app.admit(request, Action::Read).await?.params(OF_OWNER)?;
+    let params = app.admit_scoped(request, Action::Read).await?.params(OF_OWNER)?;
     let (paging, name) = (Paging::of(&params)?, params.parse("name", "a name")?);
     let after = paging.after::<Last>()?.map(|Last(id)| id);
     let view = app.view(&params).await?;
     let (state, now) = (&*view.state, clock());
     // One more than is shown tells whether there is another page.
-    let mut ids = mailbox_ids(state, name, after, paging.limit + 1);
+    let mut ids = mailbox_ids(state, &view.scope, name, after, paging.limit + 1);
     let more = ids.len() > paging.limit;
     ids.truncate(paging.limit);
     let last = ids
@@ -116,15 +125,18 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
 /// Shows each topic pattern with the agents and inboxes that subscribe to it. Watchers are not included.
 #[utoipa::path(get, path = "/api/v1/hub/topics", tag = "hub",
     operation_id = "topics.list",
-    params(Fresh, Paged),
+    params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<TopicView>)))]
 pub(in crate::api) async fn topics(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let params = app.admit(request, Action::Read).await?.params(LIST)?;
+    let params = app
+        .admit_scoped(request, Action::Read)
+        .await?
+        .params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
     let after = paging.after::<TopicPattern>()?;
     let view = app.view(&params).await?;
     let (mut items, mut next) = (Vec::<TopicView>::new(), None);
-    for (pattern, id) in view.state.subscriptions(after.as_ref()) {
+    for (pattern, id) in view.state.subscriptions_in(&view.scope, after.as_ref()) {
         if items.last().is_none_or(|last| last.pattern.as_str() != pattern) {
             if items.len() == paging.limit {
                 next = items.last().map(|last| write_continue(last.pattern.as_str()));
@@ -155,13 +167,18 @@ pub(in crate::api) async fn topics(State(app): State<App>, request: Request) -> 
 
 /// Get hub statistics
 ///
-/// Shows what the hub currently stores across the cluster, and message counts by outcome.
+/// Shows what the hub currently stores across the cluster, and message counts by outcome. A token that is limited to
+/// namespaces gets the totals of their mailboxes.
 #[utoipa::path(get, path = "/api/v1/hub/stats", tag = "hub",
     operation_id = "hub.stats",
     params(Fresh),
     responses((status = 200, body = HubStats)))]
 pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let params = app.admit(request, Action::Read).await?.params(READ)?;
+    let params = app.admit_scoped(request, Action::Read).await?.params(READ)?;
     let view = app.view(&params).await?;
-    Ok(view.json(&HubStats::from(&*view.state)))
+    if view.scope.is_cluster() {
+        return Ok(view.json(&HubStats::from(&*view.state)));
+    }
+    let scan = move || view.json(&HubStats::within(&view.state, &view.scope));
+    app.scanner().run(scan).await
 }

@@ -11,7 +11,7 @@ use axum::{
 };
 
 use crate::{
-    api::{App, Routes, openapi::parameters::Limited, request::context::json},
+    api::{App, Routes, access::auth::Caller, openapi::parameters::Limited, request::context::json},
     api_types::{HubTraffic, TrafficEnd, TrafficEndKind, TrafficPair, TrafficVolume},
     http::{
         Problem,
@@ -66,12 +66,23 @@ pub(in crate::api) fn answer_peers(peers: &Peers, hub: &Arc<Hub>) {
     ),
     responses((status = 200, body = HubTraffic)))]
 pub(in crate::api) async fn traffic(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(&["minutes", "name", "search", "limit"])?;
-    let (query, limit) = (query_of(&params)?, Paging::of(&params)?.limit);
+    let (mut query, limit) = (query_of(&params)?, Paging::of(&params)?.limit);
+    // A filter must not match a name that the caller cannot see, so a scoped token's filters are applied here.
+    let is_scoped = !call.caller.scope.is_cluster();
+    let filter = TrafficQuery {
+        minutes: query.minutes,
+        name: query.name.take_if(|_| is_scoped),
+        search: query.search.take_if(|_| is_scoped),
+    };
     let others = app.peers().ask_others(&query, PEER_TIMEOUT).await;
     let reports = others.answered.into_values().chain([app.hub().traffic(&query)]);
-    let traffic = view(TrafficReport::merge(reports), limit, others.unanswered);
+    let mut report = TrafficReport::merge(reports);
+    if is_scoped {
+        keep_own(&mut report, &call.caller, &filter);
+    }
+    let traffic = view(report, &call.caller, limit, others.unanswered);
     let revision = app.consensus().objects().revision();
     Ok(json(StatusCode::OK, revision, &traffic))
 }
@@ -95,11 +106,26 @@ fn query_of(params: &Params) -> Result<TrafficQuery, Problem> {
     })
 }
 
-fn view(mut report: TrafficReport, limit: usize, unanswered: Vec<ManagerId>) -> HubTraffic {
+/// Keeps the pairs that have an end in the caller's namespaces, and whose visible names match the filter.
+fn keep_own(report: &mut TrafficReport, caller: &Caller, filter: &TrafficQuery) {
+    (report.other, report.untracked) = (Volume::default(), Volume::default());
+    report.pairs.retain(|(pair, _)| {
+        let is_sender = matches!(&pair.from, TrafficSource::Agent(name) if caller.scope.covers(name));
+        let (from, to) = ends(pair, caller);
+        let names = || from.name.iter().chain(&to.name);
+        let is_named = |wanted: &str| names().any(|name| name == wanted);
+        let contains = |part: &str| names().any(|name| name.to_ascii_lowercase().contains(part));
+        (is_sender || caller.scope.covers_address(&pair.to))
+            && filter.name.as_deref().is_none_or(is_named)
+            && filter.search.as_deref().is_none_or(contains)
+    });
+}
+
+fn view(mut report: TrafficReport, caller: &Caller, limit: usize, unanswered: Vec<ManagerId>) -> HubTraffic {
     let (pairs, seconds) = (report.pairs.len() as u64, report.covered.as_secs().max(1));
     report.truncate(limit);
     let items = report.pairs.iter().map(|(pair, volume)| {
-        let (from, to) = ends(pair);
+        let (from, to) = ends(pair, caller);
         TrafficPair {
             from,
             to,
@@ -119,7 +145,8 @@ fn view(mut report: TrafficReport, limit: usize, unanswered: Vec<ManagerId>) -> 
     }
 }
 
-fn ends(pair: &Pair) -> (TrafficEnd, TrafficEnd) {
+/// The sender and the destination. One outside the caller's namespaces has no name.
+fn ends(pair: &Pair, caller: &Caller) -> (TrafficEnd, TrafficEnd) {
     let sender = match pair.from {
         TrafficSource::Agent(_) => TrafficEndKind::Agent,
         TrafficSource::Operator(_) => TrafficEndKind::Operator,
@@ -136,7 +163,9 @@ fn ends(pair: &Pair) -> (TrafficEnd, TrafficEnd) {
     };
     let end = |kind, name: Option<&str>| TrafficEnd {
         kind,
-        name: name.map(str::to_owned),
+        name: name
+            .filter(|name| caller.scope.covers(name) || *name == caller.name.as_str())
+            .map(str::to_owned),
     };
     let [from, to] = pair.names();
     (end(sender, from), end(destination, to))

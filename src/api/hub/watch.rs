@@ -20,7 +20,7 @@ use crate::{
             watch::{KEEP_ALIVE, STILL_HERE, event_stream},
         },
     },
-    http::{Problem, params::refused, quota::QuotaPermit},
+    http::{Code, Problem, params::refused, quota::QuotaPermit},
     hub::Watcher,
     model::{ObjectKind, Revision, Tables, hub::TopicPattern},
     security::Action,
@@ -67,7 +67,7 @@ impl Watching {
     params(("topic" = TopicPattern, Query, description = "the topic pattern, such as `market.>`")),
     responses((status = 200, description = "Server-sent events, each with a `MessageView`", content_type = "text/event-stream", body = String)))]
 pub(in crate::api) async fn watch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let params = call.params(&["topic"])?;
     let topics = params
         .get("topic")
@@ -75,6 +75,15 @@ pub(in crate::api) async fn watch(State(app): State<App>, request: Request) -> R
     let topics = topics
         .parse::<TopicPattern>()
         .map_err(|why| refused(why.to_string()))?;
+    let scope = &call.caller.scope;
+    if !scope.covers(topics.as_str()) {
+        let own = scope.namespaces().first().map_or("", |one| one.as_str());
+        let detail = format!(
+            "`{}` includes topics outside the token's namespaces ({scope}): watch a pattern such as `{own}.>`",
+            topics.as_str()
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
     let place = quotas::share(&app.quotas().topic_watches, &call.caller, 1, "topic watches")?;
     let tokens = app.consensus().watch(Tables::of(&[ObjectKind::Token]));
     // A manager without a quorum would show nothing, and its watchers would not know why.

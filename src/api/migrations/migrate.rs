@@ -12,8 +12,9 @@ use tokio::task::spawn_blocking;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Fresh, Keyed, Paged, UnlessKnown},
+        openapi::parameters::{Fresh, InNamespace, Keyed, Paged, UnlessKnown},
         request::{
+            freshness::NAMESPACED_LIST,
             read::View,
             resource::{self, Named, Resource},
         },
@@ -23,7 +24,7 @@ use crate::{
     http::{Code, Problem, precondition},
     model::{
         Agent, Container, ContainerId, Migration, MigrationCause, MigrationId, Name, ObjectKind, ReplicaId,
-        Revision, text::without_output,
+        Revision, Scope, text::without_output,
     },
     plan, state,
 };
@@ -36,6 +37,10 @@ impl Resource for Migration {
     type Id = MigrationId;
     type Key = MigrationId;
     type View = MigrationView;
+
+    const LIST: &'static [&'static str] = NAMESPACED_LIST;
+    const SCOPED_READS: bool = true;
+    const SCOPED_WRITES: bool = true;
 
     fn id(number: u64) -> MigrationId {
         MigrationId(number)
@@ -50,6 +55,18 @@ impl Resource for Migration {
 
     fn all(state: &state::State, after: Option<MigrationId>) -> impl Iterator<Item = &Arc<Self>> {
         state.migrations(after)
+    }
+
+    fn all_in<'a>(
+        state: &'a state::State,
+        scope: &'a Scope,
+        after: Option<MigrationId>,
+    ) -> impl Iterator<Item = &'a Arc<Self>> {
+        state.migrations_in(scope, after)
+    }
+
+    fn is_in(&self, _: &state::State, scope: &Scope) -> bool {
+        scope.covers(&self.agent)
     }
 
     fn key(&self) -> MigrationId {
@@ -100,7 +117,7 @@ impl Named for Migration {
             its disruption budget does not allow a move now"),
     ))]
 pub(super) async fn migrate(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Agent::WRITE).await?;
+    let mut call = app.admit_scoped(request, Agent::WRITE).await?;
     let (name, params): (Name, _) = (call.name_in(Agent::AT)?, call.params(&[])?);
     precondition::none(call.headers())?;
     let (asked, body) = call.json_or_default::<MigrateRequest>().await?;
@@ -161,7 +178,7 @@ fn way(
 /// Newest first. The last 10,000 are retained.
 #[utoipa::path(get, path = "/api/v1/migrations", tag = "migrations",
     operation_id = "migrations.list",
-    params(Fresh, Paged),
+    params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<MigrationView>)))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::list::<Migration>(&app, request).await

@@ -101,6 +101,7 @@ fn general(method: &HttpMethod, operation: &Operation) -> Vec<Code> {
         .any(|parameter| parameter.parameter_in == ParameterIn::Path);
     add(has_path, &[C::InvalidName]);
     add(takes("min_revision"), &[C::Ahead, C::Behind]);
+    add(takes("namespace"), &[C::NotFound]);
     add(takes("after") || takes("since"), &[C::Ahead]);
     add(takes("Last-Event-ID"), &[C::InvalidRequest]);
     let changes = *method != HttpMethod::Get;

@@ -66,6 +66,7 @@ fn example(id: &str) -> Option<Value> {
             "breaker_within_millis": 10_000,
         }),
         "mailboxes.purge" => json!({"address": "shop-worker"}),
+        "namespaces.put" => json!({"quota": {"agents": 20, "cpu_millis": 8000}, "hosts": ["*.shop.example"]}),
         "networks.connect" => json!({"container": "box", "aliases": ["db"]}),
         "networks.create" => json!({"name": "backend", "internal": true}),
         "networks.disconnect" => json!({"container": "box"}),

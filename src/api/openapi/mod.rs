@@ -2,6 +2,7 @@
 
 mod error_responses;
 mod examples;
+mod namespaces;
 pub(super) mod parameters;
 
 use std::collections::BTreeMap;
@@ -62,6 +63,7 @@ pub fn document(mut description: openapi::OpenApi) -> String {
         ] {
             if let Some(operation) = operation {
                 say_who_may(&method, operation);
+                namespaces::mark(operation);
                 error_responses::describe(&method, operation);
                 say_what_answers_are(operation);
                 examples::add(operation);

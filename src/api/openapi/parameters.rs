@@ -19,8 +19,8 @@ use crate::{
     api_types::{MailboxState, SearchKind},
     http::params::{DEFAULT_LIMIT, MAX_LIMIT},
     model::{
-        AgentState, ContainerState, EventId, EventType, Name, ObjectKind, Revision, Selector, Subject,
-        hub::MAX_HUB_WAIT,
+        AgentState, ContainerState, EventId, EventType, Name, NamespaceName, ObjectKind, Revision, Selector,
+        Subject, hub::MAX_HUB_WAIT,
     },
 };
 
@@ -54,6 +54,8 @@ parameters! {
         query("limit", "the maximum number of items", limit()),
         query("continue", "the `continue` value from the previous page; any other value returns 400", text().into())
     ];
+    /// Of a list of objects that namespaces own.
+    InNamespace = [query("namespace", "only objects in this namespace; defaults to all that the token can see", NamespaceName::schema())];
     /// Of a list of objects with labels.
     Selected = [query("selector", "only objects with these labels, such as `zone=a,!spot`", selector())];
     /// The start of a page that is selected by position.

@@ -64,6 +64,18 @@ fn every_operation_has_an_id_of_its_own() {
     }
 }
 
+#[test]
+fn scoped_operations_exist_and_need_no_admin() {
+    let description = description();
+    let all = operations(&description);
+    for id in super::namespaces::scoped_operations() {
+        let found = all.iter().find(|(_, operation)| operation["operationId"] == id);
+        let (_, operation) = found.unwrap_or_else(|| panic!("there is no operation `{id}`"));
+        assert_eq!(operation["x-namespaces"], true, "{id}");
+        assert_ne!(operation["security"][0]["token"][0], "admin", "{id}");
+    }
+}
+
 fn is_open(operation: &Value) -> bool {
     operation["security"] == json!([{}])
 }
@@ -83,9 +95,14 @@ fn roles(description: &Value) -> String {
         };
         let (method, path) = place.split_once(' ').unwrap();
         let call = format!("`{id}` | `{} {path}`", method.to_uppercase());
-        rows.insert(format!("| {call} | {} |\n", cells.join(" | ")));
+        let scoped = match operation["x-namespaces"] == true {
+            true => "yes",
+            false if is_open(operation) => "anybody",
+            false => "no",
+        };
+        rows.insert(format!("| {call} | {} | {scoped} |\n", cells.join(" | ")));
     }
-    let head = "| operation | call | agent | viewer | operator | admin |\n|---|---|---|---|---|---|\n";
+    let head = "| operation | call | agent | viewer | operator | admin | in a namespace |\n|---|---|---|---|---|---|---|\n";
     head.to_owned() + &rows.into_iter().collect::<String>()
 }
 
@@ -112,7 +129,9 @@ fn the_page_about_roles_says_what_the_description_says() {
 fn every_change_has_a_name_for_the_audit() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
-    let of_commands = read(&src.join("command/access/operation.rs"));
+    let of_commands = ["operation", "namespace", "sso"]
+        .map(|file| read(&src.join(format!("command/access/{file}.rs"))))
+        .concat();
     let mut known: BTreeSet<&str> = of_commands.split('"').skip(1).step_by(2).collect();
     let (mut code, mut paths) = (Vec::new(), vec![src.join("api")]);
     while let Some(path) = paths.pop() {

@@ -122,7 +122,7 @@ impl Cached for Engine {
 /// # Errors
 /// As [`resource::list`].
 pub(in crate::api) async fn list<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, R::READ).await?;
+    let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let params = call.params(R::LIST)?;
     let paging = Paging::of(&params)?;
     let after = paging.after::<R::Key>()?;
@@ -142,7 +142,7 @@ pub(in crate::api) async fn list<R: Cached>(app: &App, request: Request) -> Resu
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
 pub(in crate::api) async fn get<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, R::READ).await?;
+    let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let name: Name = call.name_in(R::AT)?;
     let unless = precondition::for_read(call.headers())?;
     let params = call.params(READ)?;
@@ -155,7 +155,7 @@ pub(in crate::api) async fn get<R: Cached>(app: &App, request: Request) -> Resul
     };
     let view = app.view_after(&params, miss).await?;
     let object = resource::named::<R>(&view, &name)?;
-    let shown = resource::shown_to::<R>(&call.caller, object.whole_view(&view.state));
+    let shown = resource::shown_whole::<R>(&view, &call.caller, object);
     Ok(view.object(&unless, object.version(), &shown))
 }
 
@@ -202,7 +202,8 @@ struct CachedRead<'a> {
 /// Whether Redis is to be asked; [`Miss::NotKept`] where nobody wants it.
 fn asked<'a>(app: &'a App, params: &Params) -> Result<Result<CachedRead<'a>, Miss>, Problem> {
     let fresh = Freshness::of(params)?;
-    if fresh.consistency != Consistency::Cached {
+    // Redis has no index of namespaces, so a scoped read is served from local state.
+    if fresh.consistency != Consistency::Cached || !params.scope().is_cluster() {
         return Ok(Err(Miss::NotKept));
     }
     let reader = app.cache().ok_or(Miss::Off);

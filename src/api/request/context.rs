@@ -17,20 +17,21 @@ use sha2::{Digest, Sha256};
 
 use super::{
     headers::{IDEMPOTENCY_KEY, QUORATE_REVISION},
+    names::no_namespace,
     quotas::{self, Visitor},
 };
 #[cfg(any(test, feature = "fuzzing"))]
 use crate::model::{Role, TokenId};
 use crate::{
     api::{App, access::auth::Caller},
-    command::{IdempotencyKey, Principal},
+    command::{IdempotencyKey, Member, Principal},
     http::{
         Code, Limits, PeerAddress, Problem, body,
         params::Params,
         path,
         quota::{Quota, QuotaPermit},
     },
-    model::Revision,
+    model::{NamespaceName, Revision},
     security::Action,
 };
 
@@ -62,13 +63,41 @@ pub struct Origin {
 }
 
 impl App {
-    /// Lets a request in, if its token allows `action`.
+    /// Admits a request if its token allows `action` and covers the whole cluster.
     ///
     /// # Errors
-    /// As [`App::authorize`]; `overloaded` when its holder has too many connections or requests.
-    pub async fn admit(&self, request: Request, action: Action) -> Result<RequestContext, Problem> {
+    /// As [`App::authorize`]; `forbidden` for a token that is limited to namespaces; `overloaded` if the token has too many
+    /// connections or requests.
+    pub fn admit(
+        &self,
+        request: Request,
+        action: Action,
+    ) -> impl Future<Output = Result<RequestContext, Problem>> {
+        self.admit_with(request, action, false)
+    }
+
+    /// Like [`Self::admit`], but also admits a token that is limited to namespaces. The handler must then limit everything that it
+    /// reads to the caller's scope, and be listed in `openapi/namespaces.rs`. Apply checks the commands that it proposes.
+    pub fn admit_scoped(
+        &self,
+        request: Request,
+        action: Action,
+    ) -> impl Future<Output = Result<RequestContext, Problem>> {
+        self.admit_with(request, action, true)
+    }
+
+    /// [`Self::admit_scoped`] if `takes_scoped`, and otherwise [`Self::admit`].
+    pub async fn admit_with(
+        &self,
+        request: Request,
+        action: Action,
+        takes_scoped: bool,
+    ) -> Result<RequestContext, Problem> {
         let (parts, body) = request.into_parts();
         let caller = self.authorize(&parts.headers, action).await?;
+        if !takes_scoped && !caller.scope.is_cluster() {
+            return Err(cluster_wide(&caller));
+        }
         let quotas = self.quotas();
         if let Some(visitor) = parts.extensions.get::<Visitor>() {
             quotas.identify(visitor, &caller)?;
@@ -85,6 +114,14 @@ impl App {
     }
 }
 
+fn cluster_wide(caller: &Caller) -> Problem {
+    let detail = format!(
+        "token `{}` is limited to namespaces ({}), and this request is about the whole cluster: use a token without `--namespace`",
+        caller.name, caller.scope
+    );
+    Problem::new(Code::Forbidden, detail)
+}
+
 impl RequestContext {
     /// A call without a body, by somebody.
     #[cfg(any(test, feature = "fuzzing"))]
@@ -94,6 +131,9 @@ impl RequestContext {
                 token: TokenId(7),
                 name: "ops".parse().expect("a name"),
                 role: Role::Admin,
+                scope: crate::model::Scope::default(),
+                logs: false,
+                identity: None,
                 browser: None,
             },
             _place: None,
@@ -135,12 +175,18 @@ impl RequestContext {
         path::name_in(&self.parts.uri, prefix)
     }
 
-    /// The query parameters, of which only `known` ones may be given.
+    /// The query parameters, of which only `known` ones may be given. They carry the caller's scope, narrowed by `namespace`.
     ///
     /// # Errors
-    /// `invalid_parameter`.
+    /// `invalid_parameter`; `not_found` for a `namespace` outside the caller's scope.
     pub fn params(&self, known: &[&str]) -> Result<Params, Problem> {
-        Params::of(&self.parts.uri, known)
+        let params = Params::of(&self.parts.uri, known)?;
+        let scope = match params.parse::<NamespaceName>("namespace", "the name of a namespace")? {
+            None => self.caller.scope.clone(),
+            Some(name) if self.caller.scope.covers(name.as_str()) => name.into(),
+            Some(name) => return Err(no_namespace(name.as_str())),
+        };
+        Ok(params.within(scope))
     }
 
     /// The body as it comes, for whoever holds none of it and has bounds of its own.
@@ -228,15 +274,28 @@ impl RequestContext {
         Ok(Origin { by: self.by(), key })
     }
 
-    /// Who makes it, and from where.
+    /// The principal of the request's proposals.
     pub fn by(&self) -> Principal {
-        let Caller { token, name, .. } = self.caller.clone();
-        let from = self.parts.extensions.get::<PeerAddress>();
-        Principal::Token {
-            id: token,
+        let Caller {
+            token: id,
             name,
-            from: from.map(|PeerAddress(address)| *address),
+            scope,
+            identity,
+            ..
+        } = self.caller.clone();
+        let from = self.parts.extensions.get::<PeerAddress>();
+        let from = from.map(|PeerAddress(address)| *address);
+        // Managers before cluster version 3 cannot decode `Member`.
+        if scope.is_cluster() && identity.is_none() {
+            return Principal::Token { id, name, from };
         }
+        Principal::Member(Box::new(Member {
+            id,
+            name,
+            from,
+            scope,
+            identity,
+        }))
     }
 
     /// The idempotency key, bound to the caller and to what is asked for.

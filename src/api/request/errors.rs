@@ -13,11 +13,11 @@ use crate::{
 impl From<Rejection> for Problem {
     fn from(rejection: Rejection) -> Self {
         let code = match &rejection {
-            Rejection::NotFound { .. } => Code::NotFound,
+            Rejection::NotFound { .. } | Rejection::Missing(_) => Code::NotFound,
             Rejection::Exists { .. } => Code::AlreadyExists,
             Rejection::Condition { .. } => Code::PreconditionFailed,
             Rejection::Busy(_) => Code::Busy,
-            Rejection::Refused(_) => Code::Forbidden,
+            Rejection::Refused(_) | Rejection::Forbidden(_) => Code::Forbidden,
             Rejection::Quota(_) => Code::QuotaExceeded,
             Rejection::KeyReused => Code::IdempotencyKeyReused,
         };

@@ -48,6 +48,8 @@ pub struct Freshness {
 pub const READ: &[&str] = &["consistency", "min_revision"];
 /// The parameters of a list without labels.
 pub const LIST: &[&str] = &["consistency", "min_revision", "limit", "continue"];
+/// The parameters of a list of objects that namespaces own.
+pub const NAMESPACED_LIST: &[&str] = &["consistency", "min_revision", "limit", "continue", "namespace"];
 /// The parameters of a list with labels.
 pub const LABELLED_LIST: &[&str] = &["consistency", "min_revision", "limit", "continue", "selector"];
 

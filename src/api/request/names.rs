@@ -42,6 +42,12 @@ pub fn absent(kind: ObjectKind, name: &Name) -> Problem {
     Problem::new(Code::NotFound, missing(kind, name))
 }
 
+/// The response for a namespace that does not exist, or is outside the caller's scope.
+pub fn no_namespace(name: &str) -> Problem {
+    let detail = format!("there is no namespace `{name}`: run `quorate namespace ls` to list them");
+    Problem::new(Code::NotFound, detail)
+}
+
 fn missing(kind: ObjectKind, name: &Name) -> String {
     format!("there is no {kind} `{name}`")
 }

@@ -246,6 +246,9 @@ mod tests {
             token: TokenId(token),
             name: "eye".parse().unwrap(),
             role,
+            scope: crate::model::Scope::default(),
+            logs: false,
+            identity: None,
             browser: None,
         }
     }

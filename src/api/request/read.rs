@@ -14,6 +14,7 @@ use super::{
     context,
     freshness::{Consistency, Freshness},
     headers::{QUORATE_FALLBACK, QUORATE_REVISION, QUORATE_SOURCE},
+    names::no_namespace,
 };
 use crate::{
     api::App,
@@ -24,7 +25,7 @@ use crate::{
         params::{Paging, Params, write_continue},
         precondition::{Unless, etag},
     },
-    model::Revision,
+    model::{Revision, Scope},
     state::State,
 };
 
@@ -39,6 +40,8 @@ pub(in crate::api) const SCAN_AT_MOST: usize = 20_000;
 pub struct View {
     /// The state.
     pub state: Arc<State>,
+    /// The namespaces that the response is limited to.
+    pub scope: Scope,
     /// What the answer shows.
     revision: Revision,
     source: &'static str,
@@ -68,12 +71,18 @@ impl App {
             Consistency::Linearizable => (reached(self.consensus().read().await?, wanted)?, "quorum"),
             Consistency::Stale | Consistency::Cached => (Box::pin(self.local(wanted)).await?, "local"),
         };
+        if let Some(name) = params.get("namespace")
+            && state.namespace(name).is_none()
+        {
+            return Err(no_namespace(name));
+        }
         if let Some(miss) = miss {
             cache::fell_back(miss.as_str());
         }
         Ok(View {
             revision: state.revision(),
             state,
+            scope: params.scope().clone(),
             source,
             miss,
         })
@@ -133,6 +142,7 @@ impl View {
     pub fn cached(state: Arc<State>, revision: Revision) -> Self {
         Self {
             state,
+            scope: Scope::default(),
             revision,
             source: "redis",
             miss: None,

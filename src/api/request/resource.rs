@@ -25,7 +25,7 @@ use crate::{
     api_types::{Changed, Created},
     command::{Command, Outcome, Precondition},
     http::{Problem, params::Paging, precondition},
-    model::{Name, ObjectKind, Revision},
+    model::{Name, ObjectKind, Revision, Scope},
     security::Action,
     state::State,
 };
@@ -45,6 +45,10 @@ pub(in crate::api) trait Resource: Sized + 'static {
     const WRITE: Action = Action::Write;
     /// The query parameters of its list.
     const LIST: &'static [&'static str] = LIST;
+    /// Whether a token that is limited to namespaces may read it. [`Self::is_in`] and [`Self::reduce`] decide what it sees.
+    const SCOPED_READS: bool = false;
+    /// Whether such a token may propose changes of it, which apply then authorizes.
+    const SCOPED_WRITES: bool = false;
 
     /// The id with this number.
     fn id(number: u64) -> Self::Id;
@@ -52,6 +56,23 @@ pub(in crate::api) trait Resource: Sized + 'static {
     fn made(outcome: &Outcome) -> Option<Self::Id>;
     /// All of them, from after `after` on.
     fn all(state: &State, after: Option<Self::Key>) -> impl Iterator<Item = &Arc<Self>>;
+
+    /// Those that a list shows to a scope, from after `after` on.
+    fn all_in<'a>(
+        state: &'a State,
+        scope: &'a Scope,
+        after: Option<Self::Key>,
+    ) -> impl Iterator<Item = &'a Arc<Self>> {
+        Self::all(state, after).filter(move |one| one.is_in(state, scope))
+    }
+
+    /// Whether it exists for a scope.
+    fn is_in(&self, _state: &State, scope: &Scope) -> bool {
+        scope.is_cluster()
+    }
+
+    /// Removes what a view would reveal about other namespaces. It is not called for the whole cluster.
+    fn reduce(_view: &mut Self::View, _state: &State, _scope: &Scope) {}
     /// What its list is in the order of.
     fn key(&self) -> Self::Key;
     /// The value of one of its labels, for which a selector may ask.
@@ -101,7 +122,7 @@ pub(in crate::api) trait Named: Resource {
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
 pub(in crate::api) async fn list<R: Resource>(app: &App, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, R::READ).await?;
+    let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let params = call.params(R::LIST)?;
     let paging = Paging::of(&params)?;
     let after = paging.after::<R::Key>()?;
@@ -119,18 +140,31 @@ pub(in crate::api) fn page<R: Resource>(
     let mut complete = R::completer(&view.state);
     view.list(
         paging,
-        R::all(&view.state, after),
+        R::all_in(&view.state, &view.scope, after),
         R::label,
         |object| object.key().to_string(),
         |object| {
             let mut shown = object.view(&view.state);
             complete(&mut shown);
-            shown_to::<R>(caller, shown)
+            shown_in::<R>(&view.state, caller, shown)
         },
     )
 }
 
-/// What a caller may see of an object.
+/// The view of a single object, as the caller may see it.
+pub(super) fn shown_whole<R: Resource>(view: &View, caller: &Caller, object: &R) -> R::View {
+    shown_in::<R>(&view.state, caller, object.whole_view(&view.state))
+}
+
+/// Applies the caller's scope and role to a view.
+fn shown_in<R: Resource>(state: &State, caller: &Caller, mut view: R::View) -> R::View {
+    if !caller.scope.is_cluster() {
+        R::reduce(&mut view, state, &caller.scope);
+    }
+    shown_to::<R>(caller, view)
+}
+
+/// Applies the caller's role to a view.
 pub(super) fn shown_to<R: Resource>(caller: &Caller, mut view: R::View) -> R::View {
     if !caller.role.allows(R::WRITE) {
         R::veil(&mut view);
@@ -138,12 +172,18 @@ pub(super) fn shown_to<R: Resource>(caller: &Caller, mut view: R::View) -> R::Vi
     view
 }
 
-/// Finds the object that a path names.
+fn find_in<'a, R: Named>(state: &'a State, scope: &Scope, name: &Name) -> Option<(R::Id, &'a Arc<R>)> {
+    let id = R::find(state, name)?;
+    let object = R::of(state, id).filter(|object| object.is_in(state, scope))?;
+    Some((id, object))
+}
+
+/// Finds the object that a path names. One outside the view's scope is not found.
 ///
 /// # Errors
 /// `not_found`.
 pub(in crate::api) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result<&'a Arc<R>, Problem> {
-    let found = R::find(&view.state, name).and_then(|id| R::of(&view.state, id));
+    let found = find_in::<R>(&view.state, &view.scope, name).map(|(_, object)| object);
     found.ok_or_else(|| absent(R::KIND, name))
 }
 
@@ -152,11 +192,11 @@ pub(in crate::api) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
 pub(in crate::api) async fn get<R: Named>(app: &App, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, R::READ).await?;
+    let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let (name, params): (Name, _) = (call.name_in(R::AT)?, call.params(READ)?);
     let (unless, view) = (precondition::for_read(call.headers())?, app.view(&params).await?);
     let object = named::<R>(&view, &name)?;
-    let shown = shown_to::<R>(&call.caller, object.whole_view(&view.state));
+    let shown = shown_whole::<R>(&view, &call.caller, object);
     Ok(view.object(&unless, object.version(), &shown))
 }
 
@@ -170,7 +210,7 @@ pub(in crate::api) async fn make<R: Resource, T: DeserializeOwned, K>(
     request: Request,
     command: impl FnOnce(T, R::Id) -> Result<(K, Command), Problem>,
 ) -> Result<(Accepted, R::Id, K), Problem> {
-    let mut call = app.admit(request, R::WRITE).await?;
+    let mut call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
     call.params(&[])?;
     precondition::none(call.headers())?;
     let (asked, body) = call.json::<T>().await?;
@@ -207,7 +247,7 @@ pub(in crate::api) async fn change<R: Named>(
     status: StatusCode,
     command: impl FnOnce(R::Id, Precondition) -> Command,
 ) -> Result<Response, Problem> {
-    let mut call = app.admit(request, R::WRITE).await?;
+    let mut call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
     let (name, condition) = to_change::<R>(&call)?;
     let body = call.bytes(0).await?;
     let origin = call.origin(&body)?;
@@ -224,7 +264,7 @@ pub(in crate::api) async fn change_to<R: Named, T: DeserializeOwned + Default>(
     status: StatusCode,
     command: impl FnOnce(R::Id, Precondition, T) -> Command,
 ) -> Result<Response, Problem> {
-    let mut call = app.admit(request, R::WRITE).await?;
+    let mut call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
     let (name, condition) = to_change::<R>(&call)?;
     let (asked, body) = call.json_or_default::<T>().await?;
     let origin = call.origin(&body)?;
@@ -241,7 +281,7 @@ pub(in crate::api) async fn replace<R: Named, T: DeserializeOwned>(
     status: StatusCode,
     command: impl FnOnce(R::Id, Precondition, T) -> Command,
 ) -> Result<Response, Problem> {
-    let mut call = app.admit(request, R::WRITE).await?;
+    let mut call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
     let (name, condition) = to_change::<R>(&call)?;
     let (asked, body) = call.json::<T>().await?;
     let origin = call.origin(&body)?;
@@ -264,7 +304,8 @@ pub(in crate::api) async fn changed<R: Named>(
     command: impl FnOnce(R::Id) -> Command,
 ) -> Result<Response, Problem> {
     let nobody = R::id(0);
-    let find = |state: &State| R::find(state, name);
+    let scope = origin.by.scope().cloned().unwrap_or_default();
+    let find = |state: &State| find_in::<R>(state, &scope, name).map(|(id, _)| id);
     let id = app
         .resolve(R::KIND, name, origin.key.is_some(), nobody, find)
         .await?;

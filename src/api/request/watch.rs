@@ -193,7 +193,15 @@ pub(in crate::api) async fn config(
     let watch = Watch::new(app.clone(), caller, Tables::of(&[ObjectKind::Config]))?;
     let view = app.view(params).await?;
     app.check_seen(&view, told.unwrap_or_default().revision).await?;
-    Ok(watch.answer(&view, Latest { name, told }))
+    let is_visible = view.scope.covers(&name);
+    Ok(watch.answer(
+        &view,
+        Latest {
+            name,
+            is_visible,
+            told,
+        },
+    ))
 }
 
 /// What a watcher was told last, as the id of that event: a version, or `gone-` and the revision at which there was no
@@ -227,12 +235,17 @@ impl FromStr for WatchPosition {
 /// The latest value of one config.
 struct Latest {
     name: Name,
+    /// A config outside the caller's scope is watched as one that is never created.
+    is_visible: bool,
     told: Option<WatchPosition>,
 }
 
 impl Source for Latest {
     fn look(&mut self, state: &State) -> Result<Option<Bytes>, Ended> {
-        let config = state.config(&self.name).map(Arc::as_ref);
+        let config = state
+            .config(&self.name)
+            .filter(|_| self.is_visible)
+            .map(Arc::as_ref);
         let now = WatchPosition {
             revision: config.map_or(state.revision(), |config| config.version),
             is_gone: config.is_none(),
@@ -307,6 +320,7 @@ mod tests {
     fn after(id: Option<&str>) -> Latest {
         Latest {
             name: "a".parse().unwrap(),
+            is_visible: true,
             told: id.map(|id| id.parse().unwrap()),
         }
     }

@@ -75,19 +75,22 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica"])?;
     let view = app.view(&params).await?;
     let replica = replica_named(&view, &name, &params)?;
-    let name = resource::named::<Agent>(&view, &name)?.spec.name.clone();
-    let object = format!("{name}/{}", replica.id.ordinal);
+    let agent = resource::named::<Agent>(&view, &name)?;
+    let object = format!("{}/{}", agent.spec.name, replica.id.ordinal);
     let Some(placement) = replica.active.filter(|placement| !placement.is_terminal()) else {
         return Err(Problem::new(
             Code::Busy,
             format!("`{object}` has no process: {}", replica.reason),
         ));
     };
+    // During a rollout, the process may still have an earlier spec.
+    let spec = view.state.spec_of(&placement).unwrap_or(&agent.spec);
+    view.state.check_exec(&view.scope, spec)?;
     let audited = app.note_request(&call, "agents.exec", Some(&object));
     open(app, call, audited, placement.container, Some(placement.id)).await
 }

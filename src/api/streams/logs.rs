@@ -33,7 +33,7 @@ use crate::{
         },
     },
     api_types::{LogLine, StreamMessage},
-    http::{Problem, quota::QuotaPermit},
+    http::{Code, Problem, quota::QuotaPermit},
     model::{
         Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, OutputBatch, OutputLine, OutputPull, OutputQuery,
         OutputSource, OutputStart, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
@@ -58,7 +58,8 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 
 /// Stream a replica's log
 ///
-/// Sends one server-sent event per line, and a final `end` event. Viewers are denied, because output may contain secrets.
+/// Sends one server-sent event per line, and a final `end` event. Output may contain secrets, so a viewer needs a
+/// token with `logs`.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/logs", tag = "agents",
     operation_id = "agents.logs", security(("token" = ["operator"])),
     params(
@@ -76,7 +77,14 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 404, description = "`not_found`: there is no such agent or replica"),
     ))]
 pub(in crate::api) async fn logs(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    if !call.caller.logs && !call.caller.role.allows(Action::Write) {
+        let detail = format!(
+            "token `{}` has the role {:?}, which does not allow this request: use an operator's token, or one created with `--logs`",
+            call.caller.name, call.caller.role
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica", "follow", "previous", "since", "tail"])?;
     let (follow, previous) = (params.flag("follow")?, params.flag("previous")?);

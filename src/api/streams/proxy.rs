@@ -32,7 +32,7 @@ use crate::{
         proxy::{Outbound, Tunnel},
         quota::QuotaPermit,
     },
-    model::{Agent, Container, Name, ProxyChoice, ProxyError, StreamService, TokenId},
+    model::{Agent, AgentId, Container, Name, ProxyChoice, ProxyError, Scope, StreamService, TokenId},
     security::Action,
     session::Destination,
     state,
@@ -92,12 +92,12 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 508, description = "`loop_detected`: the request passed through the proxy too many times"),
     ))]
 pub(super) async fn to_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut call = app.admit(request, Action::Write).await?;
+    let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let outbound = outbound(&app, &mut call, 5)?;
-    let choice = outbound.choice;
+    let (choice, scope) = (outbound.choice, &call.caller.scope);
     let reached = reach(&app, &call.caller, Some((&name, choice.replica)), |state| {
-        Destination::of_agent(state, &name, choice)
+        Destination::of_agent_in(state, scope, &name, choice)
     })
     .await?;
     let name = &reached.destination.peer.name;
@@ -154,7 +154,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
 /// Forward a TCP connection to a replica
 ///
 /// Connects to a port in the replica's container. Send `Upgrade: tcp`; after the response, the connection carries the raw TCP
-/// stream.
+/// stream. In a container that it shares with other namespaces, a scoped token reaches only the ports in the agent's spec.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/port-forward", tag = "agents",
     operation_id = "agents.port_forward", security(("token" = ["operator"])),
     params(
@@ -172,7 +172,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
         (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica", "port"])?;
     let port: Option<NonZeroU16> = params.parse("port", "a port from 1 to 65535")?;
@@ -181,9 +181,14 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
         port: None,
     };
     let tunnel = Tunnel::of(&call.parts)?;
-    // The port need not be in the spec: whoever may do this may run a command there, too.
+    let scope = &call.caller.scope;
     let find = |state: &state::State| {
-        let mut found = Destination::of_agent(state, &name, choice)?;
+        let declared = port.filter(|_| !may_reach_any_port(state, scope, &name));
+        let choice = ProxyChoice {
+            port: declared.map(NonZeroU16::get),
+            ..choice
+        };
+        let mut found = Destination::of_agent_in(state, scope, &name, choice)?;
         for Destination { peer, .. } in &mut found {
             peer.port = port.map(NonZeroU16::get).or(peer.port);
         }
@@ -198,6 +203,19 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
     let note = app.note_request(&call, "agents.port_forward", Some(&peer.name));
     app.proxied().note(&call, Way::Tunnel, &peer.name, note).await?;
     Ok(tunnel.open(stream, &peer, while_welcome(app, call.caller, destination, place)))
+}
+
+/// Whether a port need not be in the agent's spec. A scope must be able to run a command there, and to have the containers to itself.
+fn may_reach_any_port(state: &state::State, scope: &Scope, name: &Name) -> bool {
+    let is_own = |id: AgentId| state.agent(id).is_some_and(|one| scope.covers(&one.spec.name));
+    scope.is_cluster()
+        || state.find_agent(name).is_some_and(|agent| {
+            state.placements_of(agent.id).all(|placement| {
+                let spec = state.spec_of(placement).unwrap_or(&agent.spec);
+                let mut neighbours = state.placements_in(placement.container);
+                state.check_exec(scope, spec).is_ok() && neighbours.all(|one| is_own(one.replica.agent))
+            })
+        })
 }
 
 fn outbound(app: &App, call: &mut RequestContext, segments: usize) -> Result<Outbound, Problem> {

@@ -45,7 +45,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     params(("name" = Name, Path, description = "name or id"), Fresh),
     responses((status = 200, body = AgentUsage), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(in crate::api) async fn usage(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["consistency", "min_revision"])?;
     let _permit = quotas::share(&app.quotas().streams, &call.caller, 1, "streams")?;

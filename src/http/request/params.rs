@@ -7,7 +7,7 @@ use data_encoding::BASE64URL_NOPAD;
 
 use crate::{
     http::{Code, Problem},
-    model::{Selector, nearest},
+    model::{Scope, Selector, nearest},
 };
 
 /// How many items a list has when nothing else is asked for.
@@ -15,9 +15,9 @@ pub const DEFAULT_LIMIT: usize = 100;
 /// How many items a list has at most.
 pub const MAX_LIMIT: usize = 1000;
 
-/// The parameters of one request, each known and given once.
+/// The parameters of one request, each known and given once, and the namespaces that it is limited to.
 #[derive(Debug, Default)]
-pub struct Params(Vec<(String, String)>);
+pub struct Params(Vec<(String, String)>, Scope);
 
 /// A parameter that is not what this call takes.
 pub fn refused(detail: String) -> Problem {
@@ -47,7 +47,17 @@ impl Params {
                 return Err(refused(format!("`{name}` is given twice")));
             }
         }
-        Ok(Self(pairs))
+        Ok(Self(pairs, Scope::default()))
+    }
+
+    /// Limits the request to a scope.
+    pub(crate) fn within(self, scope: Scope) -> Self {
+        Self(self.0, scope)
+    }
+
+    /// The namespaces that the request may read.
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.1
     }
 
     /// The value of a parameter.

@@ -23,7 +23,7 @@ use crate::{
     model::{
         Agent, AgentSpec, AgentState, ContainerId, ContainerState, MAX_PROXY_FRAME_BYTES, Name, PROXIED_OUT,
         Placement, PlacementId, PlacementRole, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, ProxyTarget,
-        ReplicaId, Revision, StreamService, error_chain,
+        ReplicaId, Revision, Scope, StreamService, error_chain,
         hub::{HubError, HubErrorKind},
         text::{sanitize, without_output},
     },
@@ -138,6 +138,19 @@ impl Destination {
             return Err(HubErrorKind::Invalid.because(why).into());
         }
         Ok(found)
+    }
+
+    /// Like [`Self::of_agent`], but an agent outside the scope is not found.
+    pub(crate) fn of_agent_in(
+        state: &State,
+        scope: &Scope,
+        name: &Name,
+        choice: ProxyChoice,
+    ) -> Result<Vec<Self>, ProxyError> {
+        match state.find_agent_in(scope, name) {
+            Some(_) => Self::of_agent(state, name, choice),
+            None => Err(absent("agent", name).into()),
+        }
     }
 
     /// The process of a placement that runs `spec`, at `port` or else where the spec says that it listens.

@@ -43,7 +43,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     operation_id = "sign_in.identity",
     responses((status = 200, body = Identity)))]
 pub(super) async fn identity(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     call.params(&[])?;
     let identity = app.identity(&call.caller, call.caller.browser);
     Ok(json(
@@ -55,7 +55,7 @@ pub(super) async fn identity(State(app): State<App>, request: Request) -> Result
 
 /// Create or renew a browser token
 ///
-/// A browser token is short-lived, and has the name and role of its parent API token. Send an API token to sign in, or a
+/// A browser token is short-lived, and has the name, role and namespaces of its parent API token. Send an API token to sign in, or a
 /// browser token to renew it. Renewal ends 24 hours after signing in. Revoking the parent revokes all its browser tokens.
 #[utoipa::path(post, path = "/api/v1/sign-in/tokens", tag = "tokens",
     operation_id = "sign_in.create_token", security(("token" = ["viewer"])),
@@ -135,7 +135,7 @@ pub(super) async fn redeem(State(app): State<App>, request: Request) -> Result<R
 }
 
 async fn admit_post(app: &App, request: Request) -> Result<RequestContext, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     call.params(&[])?;
     call.no_key_for(
         "signing in changes nothing in the cluster and is safe to repeat: omit `Idempotency-Key`",
@@ -173,6 +173,9 @@ impl App {
             name: caller.name.clone(),
             token_id: caller.token,
             role: caller.role,
+            namespaces: caller.scope.namespaces().to_vec(),
+            logs: caller.logs,
+            identity: caller.identity.as_deref().cloned(),
             expires_at,
             expires_in_seconds: expires_at.map(|end| end.0.saturating_sub(now.0).div_ceil(1000)),
             renewable_until: browser.map(|browser| browser.renewable_until),

@@ -4,6 +4,7 @@
 
 mod certificates;
 mod health;
+mod policy;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,10 +23,10 @@ pub(in crate::api) use self::health::gateway_checks;
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, Paged},
+        openapi::parameters::{Expecting, Fresh, InNamespace, Keyed, Paged},
         request::{
             context::json,
-            freshness::{LIST, READ},
+            freshness::{NAMESPACED_LIST, READ},
             resource::named,
         },
     },
@@ -198,9 +199,13 @@ impl Survey {
         for host in hosts {
             let owner = state.agent_below(host.as_str(), address.domain.as_deref());
             if let Some(owner) = owner.filter(|owner| owner.id != agent.id) {
+                let namespace = state.namespace_of(&agent.spec.name);
+                let owner = match namespace.is_none_or(|one| one.name.owns(&owner.spec.name)) {
+                    true => format!("agent `{}`", owner.spec.name),
+                    false => "another agent".to_owned(),
+                };
                 return Some(format!(
-                    "{host} leads to agent `{}`, because it is that agent's name below `gateway.domain`: use another host",
-                    owner.spec.name
+                    "{host} leads to {owner}, because it is that agent's name below `gateway.domain`: use another host"
                 ));
             }
         }
@@ -300,7 +305,7 @@ impl<'a> Hosts<'a> {
     params(Fresh),
     responses((status = 200, body = GatewayView)))]
 async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let view = app.view(&call.params(READ)?).await?;
     let (survey, settings) = (
         Survey::of(&app, Vec::new(), false).await,
@@ -312,12 +317,19 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
         url: address.url(),
         domain: address.domain.clone(),
     });
+    let is_own = |id: AgentId| {
+        view.state
+            .agent(id)
+            .is_some_and(|one| view.scope.covers(&one.spec.name))
+    };
+    let refused = survey.refused_signatures.iter();
+    let refused = refused.filter(|((agent, _), _)| view.scope.is_cluster() || is_own(*agent));
     let gateway = GatewayView {
         problems,
         listeners: listeners.collect(),
-        refused_signatures: survey.refused_signatures.values().sum(),
+        refused_signatures: refused.map(|(_, count)| count).sum(),
         unanswered: survey.unanswered,
-        policy: (*settings.policy).clone(),
+        policy: policy::policy_in(&view.state, &view.scope),
         version: settings.version,
     };
     Ok(json(StatusCode::OK, view.state.revision(), &gateway))
@@ -365,14 +377,14 @@ async fn set_policy(State(app): State<App>, request: Request) -> Result<Response
 /// Sorted by name, with their URLs and their calls of the last 15 minutes.
 #[utoipa::path(get, path = "/api/v1/gateway/agents", tag = "gateway",
     operation_id = "gateway.list_agents",
-    params(Fresh, Paged),
+    params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<ExposedAgent>)))]
 async fn list_agents(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(LIST)?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
     let (after, view) = (paging.after::<Name>()?, app.view(&params).await?);
-    let agents = || view.state.exposed_agents(after.as_ref());
+    let agents = || view.state.exposed_agents_in(&view.scope, after.as_ref());
     let selected = agents().filter(|agent| paging.selector.holds(|key| agent.spec.labels.get(key)));
     let ids = selected.take(paging.limit).map(|agent| agent.id).collect();
     let survey = Survey::of(&app, ids, false).await;
@@ -396,7 +408,7 @@ async fn list_agents(State(app): State<App>, request: Request) -> Result<Respons
         (status = 404, description = "`not_found`: there is no such agent, or it is not exposed"),
     ))]
 async fn get_agent(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(AGENTS)?;
     let view = app.view(&call.params(READ)?).await?;
     let agent = named::<Agent>(&view, &name)?;

@@ -20,7 +20,7 @@ use crate::{
     api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
     model::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
-        POOL_LABEL, RolloutState, Timestamp, hub::MailboxId,
+        POOL_LABEL, RolloutState, Scope, Timestamp, hub::MailboxId,
     },
     state::{Limit, LimitUsage, State},
 };
@@ -46,11 +46,25 @@ pub(super) fn attention(
         found.check_container(container);
         found.check_drain(container, output);
     }
-    found.check_agents(state, digests, output);
-    found.check_rollouts(digests, output);
+    found.check_scope(state, &Scope::default(), digests, output);
     found.check_engines_and_pools(state);
-    found.check_mailboxes(state);
     found.check_limits(state, quota);
+    found.finish()
+}
+
+/// Like [`attention`], but only the problems of a scope's agents and mailboxes.
+pub(super) fn attention_in(
+    state: &State,
+    scope: &Scope,
+    digests: &Digests,
+    output: Output,
+    per_problem: usize,
+) -> Attention {
+    let mut found = Findings {
+        per_problem,
+        by_type: BTreeMap::new(),
+    };
+    found.check_scope(state, scope, digests, output);
     found.finish()
 }
 
@@ -172,9 +186,7 @@ impl Findings {
             );
             self.add(Type::DataLost, || Detail::unnamed(reason));
         }
-        for (name, problem) in describe_unsaved(state) {
-            self.add(Type::StateNotSaved, || Detail::of(name, problem));
-        }
+
         for destination in backup::status_of(state).destinations {
             if let Some(problem) = destination.problem {
                 self.add(Type::BackupFailing, || Detail::unnamed(problem));
@@ -251,12 +263,21 @@ impl Findings {
         });
     }
 
-    fn check_agents(&mut self, state: &State, digests: &Digests, output: Output) {
+    fn check_scope(&mut self, state: &State, scope: &Scope, digests: &Digests, output: Output) {
+        for (name, problem) in describe_unsaved(state).filter(|(name, _)| scope.covers(name)) {
+            self.add(Type::StateNotSaved, || Detail::of(name, problem));
+        }
+        self.check_agents(state, scope, digests, output);
+        self.check_rollouts(state, scope, digests, output);
+        self.check_mailboxes(state, scope);
+    }
+
+    fn check_agents(&mut self, state: &State, scope: &Scope, digests: &Digests, output: Output) {
         let mut explainer = Explainer::new(state, output);
         let now = Timestamp::from(SystemTime::now());
         // An operator who stopped or paused an agent has dealt with it.
         for digest in digests
-            .agents()
+            .agents_in(state, scope)
             .filter(|one| one.agent.desired == Desired::Running)
         {
             let problem = match digest.state {
@@ -278,8 +299,8 @@ impl Findings {
         }
     }
 
-    fn check_rollouts(&mut self, digests: &Digests, output: Output) {
-        for digest in digests.agents() {
+    fn check_rollouts(&mut self, state: &State, scope: &Scope, digests: &Digests, output: Output) {
+        for digest in digests.agents_in(state, scope) {
             let Some(rollout) = &digest.agent.rollout else {
                 continue;
             };
@@ -333,12 +354,12 @@ impl Findings {
         }
     }
 
-    fn check_mailboxes(&mut self, state: &State) {
+    fn check_mailboxes(&mut self, state: &State, scope: &Scope) {
         let totals = state.hub_totals();
         if totals.waiting.messages + totals.dead.messages == 0 {
             return;
         }
-        for (id, mailbox) in state.mailboxes(MailboxId::FIRST) {
+        for (id, mailbox) in state.mailboxes_in(scope, MailboxId::FIRST) {
             let (used, policy) = (mailbox.usage() + state.dead_letters_of(id), mailbox.policy);
             if is_full(used, &policy)
                 && let Some(address) = state.address_of(id)
@@ -354,6 +375,9 @@ impl Findings {
         }
         // Dead letters outlive their mailbox, so they are not found through it.
         for (id, dead) in state.dead_letter_usage() {
+            if !scope.is_cluster() && !state.address_of(id).is_some_and(|one| scope.covers_address(&one)) {
+                continue;
+            }
             self.add(Type::DeadLetters, || {
                 let reason = quantity(dead.messages, "dead letter") + " to resend or purge";
                 match state.address_of(id) {

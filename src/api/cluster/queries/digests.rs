@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::ranking::Tally;
 use crate::{
     api::views::urgency,
-    model::{Agent, AgentId, AgentState, ContainerId, Name, ReplicaId, Timestamp},
+    model::{Agent, AgentId, AgentState, ContainerId, Name, ReplicaId, Scope, Timestamp},
     state::State,
 };
 
@@ -104,6 +104,21 @@ impl Digests {
     /// All agents, by id.
     pub(super) fn agents(&self) -> impl Iterator<Item = &AgentDigest> {
         self.agents.values()
+    }
+
+    /// The agents in a scope. `state` must be the state of these digests.
+    pub(super) fn agents_in<'a>(
+        &'a self,
+        state: &'a State,
+        scope: &'a Scope,
+    ) -> impl Iterator<Item = &'a AgentDigest> {
+        let whole = scope.is_cluster().then(|| self.agents());
+        let own = (!scope.is_cluster()).then(|| state.agents_in(scope, None));
+        let own = own
+            .into_iter()
+            .flatten()
+            .filter_map(move |agent| self.agents.get(&agent.id));
+        whole.into_iter().flatten().chain(own)
     }
 
     /// The replicas whose active placement is in a container, by state.

@@ -15,12 +15,12 @@ use super::{
 use crate::{
     api::{
         App, Routes,
-        openapi::parameters::{Fresh, SearchKinds},
+        openapi::parameters::{Fresh, InNamespace, SearchKinds},
     },
     api_types::{PoolView, SearchKind, SearchMatch, SearchResults},
     consensus::Status,
     http::{Problem, params::refused},
-    model::{Container, Engine, ManagerId, Migration, Name, Pool, Token, hub::MailboxId},
+    model::{Container, Engine, ManagerId, Migration, Name, Pool, Scope, Token, hub::MailboxId},
     security::Action,
     state,
 };
@@ -33,19 +33,19 @@ pub(super) fn routes(routes: Routes) -> Routes {
 ///
 /// Finds objects by part of their name or the start of their id, and managers also by their API address. Exact matches come
 /// first, then names that start with the text, names with a word that starts with it, and other names. Only admins find
-/// tokens. Values are never searched.
+/// tokens. Values are never searched. In namespaces, only agents, configs, secrets, inboxes and migrations are found.
 #[utoipa::path(get, path = "/api/v1/search", tag = "cluster",
     operation_id = "cluster.search",
     params(
         ("q" = String, Query, description = "the text to look for, ignoring case; empty text finds nothing", max_length = 128),
         SearchKinds,
         ("limit" = Option<u32>, Query, description = "the maximum number of matches; defaults to 20", minimum = 1, maximum = 100),
-        Fresh,
+        InNamespace, Fresh,
     ),
     responses((status = 200, body = SearchResults)))]
 pub(super) async fn search(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(&["consistency", "min_revision", "q", "kind", "limit"])?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(&["consistency", "min_revision", "q", "kind", "limit", "namespace"])?;
     if params.get("q").is_none() {
         return Err(refused(
             "`q` is missing: set it to part of a name, or to an id".into(),
@@ -56,6 +56,7 @@ pub(super) async fn search(State(app): State<App>, request: Request) -> Result<R
         kinds: AnyOf::of(&params, "kind")?,
         limit: number(&params, "limit", 1..=100, 20)?,
         is_admin: call.caller.role.allows(Action::Admin),
+        scope: params.scope().clone(),
     };
     let view = app.view(&params).await?;
     let status = app.consensus().status();
@@ -70,6 +71,7 @@ struct Search {
     kinds: AnyOf<SearchKind>,
     limit: usize,
     is_admin: bool,
+    scope: Scope,
 }
 
 /// How well an object matches, best first.
@@ -86,7 +88,7 @@ enum Quality {
 impl Search {
     fn run(&self, state: &state::State, digests: &Digests, status: &Status) -> SearchResults {
         let visible = |kind| self.kinds.accepts(&kind) && (self.is_admin || kind != SearchKind::Token);
-        let candidates = objects(state, digests, status).filter(|object| visible(object.kind()));
+        let candidates = objects(state, &self.scope, digests, status).filter(|object| visible(object.kind()));
         let matches = candidates.enumerate().filter_map(|(position, object)| {
             let name = object.name();
             let quality = self.quality(object, &name)?;
@@ -140,37 +142,47 @@ fn name_quality(name: &str, text: &str) -> Option<Quality> {
     })
 }
 
-/// All searchable objects, in the order of [`SearchKind`].
+/// All searchable objects in a scope, in the order of [`SearchKind`].
 fn objects<'a>(
     state: &'a state::State,
+    scope: &'a Scope,
     digests: &'a Digests,
     status: &'a Status,
 ) -> impl Iterator<Item = Object<'a>> {
     // No name sorts before `0`, and inboxes are the last mailboxes.
     let first_inbox = "0".parse().map_or(MailboxId::FIRST, MailboxId::Inbox);
-    let inboxes = state.mailboxes(first_inbox).filter_map(|(id, _)| match id {
-        MailboxId::Inbox(name) => Some(Object::Named(SearchKind::Inbox, name)),
-        _ => None,
-    });
+    let inboxes = state
+        .mailboxes_in(scope, first_inbox)
+        .filter_map(|(id, _)| match id {
+            MailboxId::Inbox(name) => Some(Object::Named(SearchKind::Inbox, name)),
+            _ => None,
+        });
     let managers = status.managers.values();
-    (digests.agents().map(Object::Agent))
-        .chain(state.containers(None).map(|one| Object::Container(one)))
-        .chain(state.engines().map(|one| Object::Engine(one)))
-        .chain(state.pools().map(|one| Object::Pool(one)))
+    // Namespaces own none of these.
+    let hosts = scope.is_cluster().then(|| {
+        (state.containers(None).map(|one| Object::Container(one)))
+            .chain(state.engines().map(|one| Object::Engine(one)))
+            .chain(state.pools().map(|one| Object::Pool(one)))
+    });
+    let members = scope.is_cluster().then(|| {
+        (managers.map(|one| Object::Manager(&one.id, &one.info.api)))
+            .chain(state.tokens().map(|one| Object::Token(one)))
+    });
+    (digests.agents_in(state, scope).map(Object::Agent))
+        .chain(hosts.into_iter().flatten())
         .chain(
             state
-                .configs(None)
+                .configs_in(scope, None)
                 .map(|one| Object::Named(SearchKind::Config, &one.name)),
         )
         .chain(
             state
-                .secrets(None)
+                .secrets_in(scope, None)
                 .map(|one| Object::Named(SearchKind::Secret, &one.name)),
         )
         .chain(inboxes)
-        .chain(managers.map(|one| Object::Manager(&one.id, &one.info.api)))
-        .chain(state.tokens().map(|one| Object::Token(one)))
-        .chain(state.migrations(None).map(|one| Object::Migration(one)))
+        .chain(members.into_iter().flatten())
+        .chain(state.migrations_in(scope, None).map(|one| Object::Migration(one)))
 }
 
 #[derive(Clone, Copy)]

@@ -5,12 +5,22 @@ use axum::{
     response::Response,
 };
 
-use super::{attention::attention, digests::Digests, filters::number, ranking::Tally, reasons::Output};
+use super::{
+    attention::{attention, attention_in},
+    digests::Digests,
+    filters::number,
+    ranking::Tally,
+    reasons::Output,
+};
 use crate::{
-    api::{App, Routes, openapi::parameters::Fresh},
+    api::{
+        App, Routes,
+        openapi::parameters::{Fresh, InNamespace},
+        request::resource::Resource,
+    },
     api_types::{Attention, ClusterSummary, HubStats, InProgress, PoolView},
     http::Problem,
-    model::{AgentState, ContainerState, Resources},
+    model::{Container, ContainerId, ContainerState, Resources, Scope},
     security::Action,
     state,
 };
@@ -25,66 +35,84 @@ pub(super) fn routes(routes: Routes) -> Routes {
 /// Get a summary of the cluster
 ///
 /// Returns counts by state, allocated resources, operations in progress, and the problems that need attention, worst first.
-/// The size of the response does not depend on the size of the cluster.
+/// The size of the response does not depend on the size of the cluster. In namespaces, it covers their agents and mailboxes and the
+/// containers that they may use, and no engines, pools or drains.
 #[utoipa::path(get, path = "/api/v1/cluster/summary", tag = "cluster",
     operation_id = "cluster.summary",
     params(
         ("per_problem" = Option<u32>, Query, description = "the maximum number of listed problems of each type; defaults to 5",
             minimum = 0, maximum = 100),
-        Fresh,
+        InNamespace, Fresh,
     ),
     responses((status = 200, body = ClusterSummary)))]
 pub(super) async fn summary(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(&["consistency", "min_revision", "per_problem"])?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(&["consistency", "min_revision", "per_problem", "namespace"])?;
     let per_problem = number(&params, "per_problem", 0..=100, 5)?;
     let output = Output::for_caller(&call);
     let view = app.view(&params).await?;
     let quota = app.blobs().quota();
+    let scope = view.scope.clone();
     let response = app.scanner().respond(view, move |state, digests| {
-        summarize(
-            state,
-            digests,
-            attention(state, digests, output, per_problem, quota),
-        )
+        let attention = match scope.is_cluster() {
+            true => attention(state, digests, output, per_problem, quota),
+            false => attention_in(state, &scope, digests, output, per_problem),
+        };
+        summarize(state, &scope, digests, attention)
     });
     response.await
 }
 
-fn summarize(state: &state::State, digests: &Digests, attention: Attention) -> ClusterSummary {
-    let (mut containers, mut replicas) = (Tally::default(), Tally::default());
-    for one in ContainerState::ALL {
-        containers.add(one, state.by_state().containers(one));
+fn summarize(state: &state::State, scope: &Scope, digests: &Digests, attention: Attention) -> ClusterSummary {
+    let mut replicas = Tally::default();
+    for (one, count) in state.replicas_by_state_in(scope) {
+        replicas.add(one, count);
     }
-    for one in AgentState::ALL {
-        replicas.add(one, state.by_state().replicas(one));
-    }
-    let (capacity, allocated) = resources(state);
+    let (capacity, allocated) = resources(state, scope);
+    // Namespaces own no engines, pools or drains.
+    let is_whole = scope.is_cluster();
+    let engines = state.engines().take_while(|_| is_whole);
+    let pools = state.pools().take_while(|_| is_whole);
+    let drains = state.draining().take_while(|_| is_whole);
+    let rolling = state.rolling().filter(|agent| scope.covers(&agent.spec.name));
+    let moving = state.moving().filter(|one| scope.covers(&one.agent));
     ClusterSummary {
         revision: state.revision(),
-        containers: containers.counts(),
-        agents: Tally::from_iter(digests.agents().map(|digest| digest.state)).counts(),
+        containers: Tally::from_iter(Container::all_in(state, scope, None).map(|one| one.state)).counts(),
+        agents: Tally::from_iter(digests.agents_in(state, scope).map(|digest| digest.state)).counts(),
         replicas: replicas.counts(),
-        engines: Tally::from_iter(state.engines().map(|engine| engine.state)).counts(),
-        pools: Tally::from_iter(state.pools().map(|pool| PoolView::new(pool, state).state)).counts(),
+        engines: Tally::from_iter(engines.map(|engine| engine.state)).counts(),
+        pools: Tally::from_iter(pools.map(|pool| PoolView::new(pool, state).state)).counts(),
         capacity,
         allocated,
-        rollouts: in_progress(state.rolling(), |agent| agent.spec.name.to_string()),
-        migrations: in_progress(state.moving(), |one| {
-            format!("{}/{}", one.agent, one.replica.ordinal)
-        }),
-        drains: in_progress(state.draining(), |container| container.name.to_string()),
-        rebalancing: state.rebalance().is_some(),
-        hub: HubStats::from(state),
+        rollouts: in_progress(rolling, |agent| agent.spec.name.to_string()),
+        migrations: in_progress(moving, |one| format!("{}/{}", one.agent, one.replica.ordinal)),
+        drains: in_progress(drains, |container| container.name.to_string()),
+        rebalancing: is_whole && state.rebalance().is_some(),
+        hub: HubStats::within(state, scope),
         attention,
     }
 }
 
+/// The resources that a scope's replicas request in a container.
+fn used_by(state: &state::State, scope: &Scope, container: ContainerId) -> Resources {
+    if scope.is_cluster() {
+        return state
+            .placed(container)
+            .map(|placed| placed.used)
+            .unwrap_or_default();
+    }
+    let live = state.placements_in(container).filter(|one| !one.is_terminal());
+    let specs = live.filter_map(|one| state.spec_of(one));
+    let own = specs.filter(|spec| scope.covers(&spec.name));
+    own.fold(Resources::default(), |sum, spec| sum.plus(spec.resources))
+}
+
 /// The capacity of the containers that have a session, and the part of it that is allocated.
-fn resources(state: &state::State) -> (Resources, Resources) {
+fn resources(state: &state::State, scope: &Scope) -> (Resources, Resources) {
     let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
     let mut counted = std::collections::BTreeSet::new();
-    for container in state.containers(None) {
+    for container in Container::all_in(state, scope, None) {
         if matches!(container.state, ContainerState::Ready | ContainerState::Suspect) {
             let mut own = container.capacity();
             if state
@@ -94,8 +122,7 @@ fn resources(state: &state::State) -> (Resources, Resources) {
                 own.memory_bytes = 0;
             }
             capacity = capacity.plus(own);
-            let used = state.placed(container.id).map(|placed| placed.used);
-            allocated = allocated.plus(used.unwrap_or_default());
+            allocated = allocated.plus(used_by(state, scope, container.id));
         }
     }
     (capacity, allocated)

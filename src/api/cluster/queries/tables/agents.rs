@@ -5,7 +5,7 @@ use axum::{
     response::Response,
 };
 
-use super::{Entry, PARAMETERS, TableQuery};
+use super::{Entry, TableQuery, namespaced_parameters};
 use crate::{
     api::{
         App, Routes,
@@ -14,7 +14,7 @@ use crate::{
             filters::TextFilter,
             reasons::{Explainer, Output},
         },
-        openapi::parameters::{AgentColumns, Fresh, Limited, NameSearch, Offset, Selected},
+        openapi::parameters::{AgentColumns, Fresh, InNamespace, Limited, NameSearch, Offset, Selected},
     },
     api_types::{AgentRow, TablePage},
     http::Problem,
@@ -43,17 +43,18 @@ pub(super) fn routes(routes: Routes) -> Routes {
 /// process output quoted in reasons.
 #[utoipa::path(get, path = "/api/v1/tables/agents", tag = "agents",
     operation_id = "tables.agents",
-    params(NameSearch, AgentColumns, Selected, Offset, Limited, Fresh),
+    params(NameSearch, AgentColumns, Selected, Offset, Limited, InNamespace, Fresh),
     responses((status = 200, body = TablePage<AgentRow>)))]
 pub(super) async fn agents(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(PARAMETERS)?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(&namespaced_parameters())?;
     let query = TableQuery::<AgentState>::of(&params, COLUMNS)?;
     let output = Output::for_caller(&call);
     let view = app.view(&params).await?;
+    let scope = view.scope.clone();
     let response = app.scanner().respond(view, move |state, digests| {
         let mut explainer = Explainer::new(state, output);
-        query.page(state.revision(), digests.agents(), |digest| {
+        query.page(state.revision(), digests.agents_in(state, &scope), |digest| {
             Some(row(
                 digest,
                 explainer.agent(digest),

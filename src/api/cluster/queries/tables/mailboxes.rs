@@ -5,13 +5,13 @@ use axum::{
     response::Response,
 };
 
-use super::{Entry, PARAMETERS, TableQuery};
+use super::{Entry, TableQuery, namespaced_parameters};
 use crate::{
     api::{
         App, Routes,
         access::auth::clock,
         cluster::queries::filters::TextFilter,
-        openapi::parameters::{Fresh, Limited, MailboxColumns, NameSearch, Offset, Selected},
+        openapi::parameters::{Fresh, InNamespace, Limited, MailboxColumns, NameSearch, Offset, Selected},
     },
     api_types::{MailboxRow, MailboxState, MailboxView, TablePage},
     http::Problem,
@@ -36,16 +36,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
 /// agent. The column `age` sorts by the age of the oldest waiting message.
 #[utoipa::path(get, path = "/api/v1/tables/mailboxes", tag = "hub",
     operation_id = "tables.mailboxes",
-    params(NameSearch, MailboxColumns, Selected, Offset, Limited, Fresh),
+    params(NameSearch, MailboxColumns, Selected, Offset, Limited, InNamespace, Fresh),
     responses((status = 200, body = TablePage<MailboxRow>)))]
 pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
-    let params = call.params(PARAMETERS)?;
+    let call = app.admit_scoped(request, Action::Read).await?;
+    let params = call.params(&namespaced_parameters())?;
     let query = TableQuery::<MailboxState>::of(&params, COLUMNS)?;
     let view = app.view(&params).await?;
     let response = app.scanner().run(move || {
         let (state, now) = (&*view.state, clock());
-        let all = state.mailboxes(MailboxId::FIRST);
+        let all = state.mailboxes_in(&view.scope, MailboxId::FIRST);
         let entries = all.filter_map(|(id, mailbox)| MailboxEntry::new(state, id, mailbox));
         view.json(&query.page(state.revision(), entries, |entry| {
             Some(MailboxRow {

@@ -34,6 +34,11 @@ const PARAMETERS: &[&str] = &[
     "limit",
 ];
 
+/// The parameters of a table of objects that namespaces own.
+fn namespaced_parameters() -> Vec<&'static str> {
+    [PARAMETERS, &["namespace"][..]].concat()
+}
+
 pub(super) fn routes(routes: Routes) -> Routes {
     mailboxes::routes(replicas::routes(containers::routes(agents::routes(routes))))
 }

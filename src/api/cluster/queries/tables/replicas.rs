@@ -18,7 +18,7 @@ use crate::{
     },
     api_types::{ReplicaRow, TablePage},
     http::Problem,
-    model::{Agent, AgentState, Container, Name, PlacementRole, ReplicaId},
+    model::{Agent, AgentState, Container, Name, ObjectKind, PlacementRole, ReplicaId},
     security::Action,
     state::{self, ReplicaStatus},
 };
@@ -69,7 +69,10 @@ async fn table<R: Named + Send + Sync + 'static>(
     prefix: &str,
     replicas: fn(&state::State, &R) -> Vec<ReplicaId>,
 ) -> Result<Response, Problem> {
-    let call = app.admit(request, Action::Read).await?;
+    // A container has the replicas of any namespace.
+    let call = app
+        .admit_with(request, Action::Read, R::KIND == ObjectKind::Agent)
+        .await?;
     let name: Name = call.name_in(prefix)?;
     let params = call.params(PARAMETERS)?;
     let query = TableQuery::<AgentState>::of(&params, COLUMNS)?;
