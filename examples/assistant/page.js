@@ -12,9 +12,12 @@ const input = /** @type {HTMLInputElement} */ (element("text"));
 const randomId = () => crypto.getRandomValues(new BigUint64Array(2)).join("-");
 const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MILLIS));
 
-// The agent is public, so only its unguessable key keeps a conversation private.
-localStorage.chatKey ??= randomId();
-const url = `${location.origin}${location.pathname.replace(/\/?$/, "/")}${localStorage.chatKey}`;
+const { issuer, clientId = "" } = document.body.dataset;
+const root = `${location.origin}${location.pathname.replace(/\/?$/, "/")}`;
+
+// The gateway maps `@me` to the key of the signed-in user. Without sign-in, only an unguessable key keeps a conversation private.
+if (!issuer) localStorage.chatKey ??= randomId();
+const url = root + (issuer ? "@me" : localStorage.chatKey);
 
 /** @type {Question | null} The question that is being answered. It survives a reload. */
 let pending = JSON.parse(sessionStorage.chatPending ?? "null");
@@ -23,6 +26,89 @@ let refreshTimer = 0;
 /** @param {string} text */
 function showStatus(text) {
   element("status").textContent = text;
+}
+
+/** @param {ArrayBuffer | Uint8Array} bytes */
+function base64url(bytes) {
+  const text = btoa(String.fromCharCode(...new Uint8Array(bytes)));
+  return text.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+/** @returns {Promise<{authorization_endpoint: string, token_endpoint: string}>} */
+async function discover() {
+  const response = await fetch(`${issuer?.replace(/\/$/, "")}/.well-known/openid-configuration`);
+  if (!response.ok) throw new Error(`the issuer responded with ${response.status}`);
+  return response.json();
+}
+
+/** Starts the authorization code flow with PKCE (RFC 7636). The issuer redirects back to this page. */
+async function beginSignIn() {
+  const [state, verifier] = [randomId(), base64url(crypto.getRandomValues(new Uint8Array(32)))];
+  const target = new URL((await discover()).authorization_endpoint);
+  const parameters = {
+    response_type: "code",
+    client_id: clientId,
+    redirect_uri: root,
+    scope: "openid email profile",
+    state,
+    nonce: randomId(),
+    code_challenge: base64url(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier))),
+    code_challenge_method: "S256",
+  };
+  for (const [name, value] of Object.entries(parameters)) target.searchParams.set(name, value);
+  sessionStorage.chatSignIn = JSON.stringify({ state, verifier });
+  location.assign(target);
+}
+
+/** Exchanges the code in the page's URL, if there is one, for an ID token. The gateway verifies that token on every request. */
+async function finishSignIn() {
+  const query = new URLSearchParams(location.search);
+  if (!query.has("state")) return;
+  const begun = JSON.parse(sessionStorage.chatSignIn ?? "null");
+  sessionStorage.removeItem("chatSignIn");
+  history.replaceState(null, "", root);
+  if (query.get("state") !== begun?.state) throw new Error("it was not started on this page");
+  const code = query.get("code");
+  if (!code) throw new Error(query.get("error_description") ?? query.get("error") ?? "the issuer returned no code");
+  const form = { grant_type: "authorization_code", client_id: clientId, redirect_uri: root, code, code_verifier: begun.verifier };
+  const response = await fetch((await discover()).token_endpoint, { method: "POST", body: new URLSearchParams(form) });
+  const tokens = await response.json();
+  if (!tokens.id_token) throw new Error(tokens.error_description ?? tokens.error ?? "the issuer returned no ID token");
+  sessionStorage.chatToken = tokens.id_token;
+}
+
+/** @param {Error} error */
+function showSignInFailure(error) {
+  showStatus(`The sign-in failed: ${error.message}`);
+}
+
+const isSignedOut = () => Boolean(issuer) && !sessionStorage.chatToken;
+
+function showAccount() {
+  element("sign-in").hidden = !isSignedOut();
+  element("sign-out").hidden = !issuer || isSignedOut();
+  element("form").hidden = isSignedOut();
+}
+
+/** @param {string} reason */
+function signOut(reason) {
+  sessionStorage.removeItem("chatToken");
+  element("turns").replaceChildren();
+  showAccount();
+  showStatus(reason);
+}
+
+/**
+ * Sends a request to the user's key. If the gateway refuses the ID token, for example after its expiry, the user is signed out.
+ * @param {{method?: string, body?: string, headers?: Record<string, string>}} options
+ * @param {string} query
+ */
+async function call(options = {}, query = "") {
+  const headers = { ...options.headers };
+  if (issuer) headers.Authorization = `Bearer ${sessionStorage.chatToken}`;
+  const response = await fetch(url + query, { ...options, headers });
+  if (issuer && [401, 403].includes(response.status)) signOut((await response.clone().json()).detail);
+  return response;
 }
 
 /** @param {Question | null} question */
@@ -45,12 +131,13 @@ function scrollToEnd() {
 
 /** Shows the committed history. It is read again only when a reminder is due, so an open page lets the agent sleep. */
 async function refresh() {
+  if (isSignedOut()) return;
   const before = pending;
   /** @type {{turns: Turn[], next_reminder_seconds: number | null} | null} */
-  const history = await fetch(url)
+  const history = await call()
     .then((response) => (response.ok ? response.json() : null))
     .catch(() => null);
-  if (pending !== before) return;
+  if (pending !== before || isSignedOut()) return;
   const failure = "The conversation could not be loaded. Trying again…";
   if (history) element("turns").replaceChildren(...history.turns.map(bubble));
   if (!history || element("status").textContent === failure) showStatus(history ? "" : failure);
@@ -85,7 +172,7 @@ async function* events(body) {
  * @returns {Promise<{text?: string, status?: number, code?: string, detail?: string} | null>}
  */
 async function post({ id, text }, onOutput) {
-  const response = await fetch(url, {
+  const response = await call({
     method: "POST",
     body: text,
     headers: { Accept: "text/event-stream", "Idempotency-Key": id },
@@ -156,10 +243,27 @@ element("stop").addEventListener("click", async () => {
   const question = pending;
   // The DELETE gets 404 if it overtakes its POST.
   while (question && question === pending) {
-    const response = await fetch(`${url}?request=${question.id}`, { method: "DELETE" }).catch(() => null);
+    const response = await call({ method: "DELETE" }, `?request=${question.id}`).catch(() => null);
     if (response?.ok || response?.status === 409) return;
     await pause();
   }
 });
 
-refresh().then(() => (pending ? ask(pending) : setPending(null)));
+element("sign-in").addEventListener("click", () => beginSignIn().catch(showSignInFailure));
+
+element("sign-out").addEventListener("click", () => {
+  // The next user must not send this user's question again. The reload closes the stream of its answer.
+  setPending(null);
+  signOut("");
+  location.reload();
+});
+
+async function start() {
+  if (issuer) await finishSignIn().catch(showSignInFailure);
+  showAccount();
+  await refresh();
+  if (pending && !isSignedOut()) await ask(pending);
+  else setPending(null);
+}
+
+start();

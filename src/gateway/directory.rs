@@ -1,4 +1,4 @@
-//! `GET /`: lists the exposed agents that a token may call.
+//! `GET /`: lists the exposed agents that a token or a JWT may call.
 
 use axum::{
     Json,

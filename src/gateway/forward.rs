@@ -98,10 +98,13 @@ impl Call {
             host: &self.site.authority,
             has_prefix: self.site.has_prefix,
             adds_prefix: self.expose.adds_prefix,
-            token: self.caller.token.as_ref().map(|token| token.name.as_str()),
+            token: self.caller.token().map(|token| token.name.as_str()),
         };
         let (head, body) = request.into_parts();
-        PublicRequest::new(head, body, &forwarded)
+        let mut request = PublicRequest::new(head, body, &forwarded)?;
+        self.caller
+            .describe_subject(&self.agent.spec, &mut request.headers);
+        Ok(request)
     }
 
     /// The replica that `Quorate-Key` selects.
@@ -175,10 +178,10 @@ impl Call {
             let agent = self.still_allowed(&state)?;
             // During a rollout, a generation that relies on the gateway's tokens takes no anonymous calls.
             let is_public = |spec: &Arc<AgentSpec>| state.is_public(spec) || spec.runs_as(&agent.spec);
-            let has_token = self.caller.has_token_for(&state, &agent.spec);
+            let has_credential = self.caller.has_credential_for(&state, &agent.spec);
             let chosen = gateway.balancer.choose(&state, agent, pin, |one| {
                 !tried.contains(&one.id)
-                    && (has_token || agent.spec_of(one.generation).is_some_and(is_public))
+                    && (has_credential || agent.spec_of(one.generation).is_some_and(is_public))
             });
             if let Some(placement) = chosen.filter(|_| tried.len() < TRIED) {
                 tried.push(placement.id);
@@ -275,7 +278,7 @@ impl Call {
     ) -> Result<Lease, ProxyError> {
         let (gateway, id) = (&self.gateway, placement.id);
         let in_flight = gateway.balancer.in_flight.take(id, usize::MAX);
-        let key = (id, placement.epoch, self.caller.id());
+        let key = (id, placement.epoch, self.caller.credential_id());
         // During a rollout the replicas differ in their ports.
         let spec = agent.spec_of(placement.generation).unwrap_or(&agent.spec);
         let destination = Destination::of_placement(placement, spec, None);
@@ -311,7 +314,7 @@ impl Call {
         let (streams, to) = (self.gateway.deps.streams.clone(), destination.clone());
         let opened = async move { streams.connect(&to, StreamService::Gateway).await };
         let stream = match self.gateway.on_manager(opened).await.ok_or_else(lost)? {
-            // Connections that other tokens have left idle take the room. The next attempt finds it free.
+            // Connections that other callers have left idle take the room. The next attempt finds it free.
             Err(ProxyError::Full(why)) if self.gateway.pool.close_idle(id) => Err(ProxyError::NoStream(why)),
             opened => opened,
         }?;

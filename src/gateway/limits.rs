@@ -14,7 +14,10 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
-use super::{Call, Settings, access::Caller};
+use super::{
+    Call, Settings,
+    access::{Caller, CallerId},
+};
 use crate::{
     admission::{Bounds, ConnectionLimits, SourceRates, source},
     http::{
@@ -84,13 +87,13 @@ impl<K: Hash + Eq> Drop for Counted<K> {
 pub(super) enum Client {
     All,
     Anonymous,
-    Token(TokenId),
+    Caller(CallerId),
     Source(IpAddr),
 }
 
 impl Client {
     fn of(caller: &Caller, address: IpAddr) -> Self {
-        caller.id().map_or(Self::Source(source(address)), Self::Token)
+        caller.id().map_or(Self::Source(source(address)), Self::Caller)
     }
 }
 
@@ -109,7 +112,8 @@ pub(super) struct Limits {
     per_client: usize,
     rate: u32,
     sources: SourceRates,
-    tokens: Mutex<HashMap<TokenId, TokenBucket>>,
+    /// By caller and rate, because a change of a rule can change the rate of a subject.
+    callers: Mutex<HashMap<(CallerId, u64), TokenBucket>>,
     calls: Tally<Client>,
     connections: Tally<Client>,
     buffers: Arc<Quota>,
@@ -131,7 +135,7 @@ impl Limits {
             per_client: settings.max_per_client,
             rate: settings.max_rate,
             sources: SourceRates::new(rate, rate),
-            tokens: Mutex::default(),
+            callers: Mutex::default(),
             calls: Tally::default(),
             connections: Tally::default(),
             buffers: Quota::new(BUFFERED_BYTES),
@@ -154,25 +158,27 @@ impl Limits {
         new
     }
 
-    /// Counts a request against the rate of its token, or of its source if it has no valid token.
+    /// Counts a request against the rate of its caller, or of its source if it has no valid credential.
     pub fn charge(&self, caller: Option<&Caller>, address: IpAddr) -> Result<(), Problem> {
-        let token = caller.and_then(|caller| caller.token.as_ref());
-        let scope = token.and_then(|token| token.scope.as_ref());
-        let rate = scope.map_or(self.rate, |scope| scope.rate).max(1).into();
-        let (is_allowed, whose) = match token {
-            Some(token) => {
+        let rate = u64::from(caller.and_then(Caller::rate).unwrap_or(self.rate).max(1));
+        let (is_allowed, whose) = match caller.and_then(Caller::id) {
+            Some(id) => {
                 let full = || {
                     TokenBucket::full(RateLimit {
                         per_second: rate,
                         saved: rate,
                     })
                 };
-                let mut buckets = lock(&self.tokens);
-                // Idle tokens are forgotten before the table grows.
-                if buckets.len() == buckets.capacity() && !buckets.contains_key(&token.id) {
+                let mut buckets = lock(&self.callers);
+                // A bucket refills within a second, and full ones are forgotten before the table grows.
+                if buckets.len() == buckets.capacity() && !buckets.contains_key(&(id, rate)) {
                     buckets.retain(|_, bucket| !bucket.spent().is_zero());
                 }
-                (buckets.entry(token.id).or_insert_with(full).try_spend(1), "token")
+                let whose = match id {
+                    CallerId::Token(_) => "token",
+                    CallerId::Subject(_) => "user",
+                };
+                (buckets.entry((id, rate)).or_insert_with(full).try_spend(1), whose)
             }
             None => (self.sources.admit(address), "address"),
         };
@@ -191,11 +197,11 @@ impl Limits {
         )
     }
 
-    /// Counts a connection of a token. Half of all connections stay available to clients that have not shown one.
-    pub fn keep_connection(&self, token: TokenId) -> Result<Permit, Problem> {
+    /// Counts a connection of a caller. Half of all connections stay available to clients that have shown no credential.
+    pub fn keep_connection(&self, caller: CallerId) -> Result<Permit, Problem> {
         self.share(
             &self.connections,
-            Client::Token(token),
+            Client::Caller(caller),
             self.total.div_ceil(2),
             "connections",
         )

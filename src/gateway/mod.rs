@@ -10,7 +10,7 @@
 //!
 //! - It has no route of the management API, and connects only to the first port or the socket of an exposed agent.
 //! - A refusal is the same whether the agent is missing, not exposed, or not allowed for the caller.
-//! - It runs on threads of its own, and limits connections, calls and request rates for each source and each token.
+//! - It runs on threads of its own, and limits connections, calls and request rates for each source and each caller.
 //! - Any manager can serve any request. The only routing state that managers share is which replica has an A2A context.
 
 mod a2a;
@@ -62,6 +62,7 @@ use crate::{
     http::{Code, Problem, proxy::IdleTimer, semantics},
     hub::Hub,
     model::{Agent, Cidr, Expose, ExposeAffinity, ExposeProtocol, GatewayAddress, GatewayHosts},
+    oidc::Verifier,
     peers::Peers,
     security::Keyring,
     session::Streams,
@@ -107,6 +108,7 @@ pub(crate) struct Deps {
     pub keyring: Arc<Keyring>,
     pub traffic: Arc<Traffic>,
     pub export: Arc<CallExport>,
+    pub verifier: Verifier,
 }
 
 /// What all requests share. A change of the settings replaces it; calls in flight keep the one that they began with.
@@ -119,6 +121,8 @@ struct Gateway {
     owners: Arc<a2a::Owners>,
     /// Whether a process has a path.
     paths: recent::Recent<bool>,
+    /// Whether a JWT was valid when it was last sent.
+    valid_jwts: Arc<recent::Recent<bool>>,
     confirm: SharedRead,
     health: Arc<health::Health>,
     /// The runtime of the rest of the manager.
@@ -162,6 +166,7 @@ impl Gateway {
             deps,
             balancer: Arc::default(),
             pool: Arc::default(),
+            valid_jwts: Arc::default(),
             paths: Default::default(),
             confirm: SharedRead::default(),
             health: Arc::new(health::Health::new()),
@@ -179,6 +184,7 @@ impl Gateway {
             deps: self.deps.clone(),
             balancer: self.balancer.clone(),
             pool: self.pool.clone(),
+            valid_jwts: self.valid_jwts.clone(),
             paths: Default::default(),
             confirm: SharedRead::default(),
             health: self.health.clone(),
@@ -214,11 +220,8 @@ impl Gateway {
         let client = site::client_address(&request, visitor.source, &self.settings.trusted_proxies);
         // Before the header is removed, which would hide a second one.
         let head = semantics::check_head(&request);
-        let credential = access::take_credential(&mut request);
-        let known = credential
-            .as_ref()
-            .and_then(|one| one.verify(&self.deps.consensus.objects()));
-        self.limits.charge(known.as_ref(), client)?;
+        let mut credential = access::take_credential(&mut request, &self.deps.consensus.objects());
+        let mut verified = self.authenticate(credential.as_ref(), client).await?;
         head?;
         let mut site = self.site(&request, visitor);
         // The host may have been given to an agent through another manager a moment ago.
@@ -233,26 +236,34 @@ impl Gateway {
         if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
             return Ok(preflight);
         }
-        let mut verdict = access::authorize(&self.deps.consensus.objects(), &site, known.clone());
-        // The token or the agent may have been created through another manager a moment ago.
+        if let Some(metadata) = access::metadata(&self.deps.consensus.objects(), &site, &request) {
+            return Ok(metadata);
+        }
+        let mut verdict =
+            access::authorize(&self.deps.consensus.objects(), &site, &request, verified.clone());
+        // The token, the rule or the agent may have been created through another manager a moment ago.
         if verdict.is_err() && self.catch_up().await {
             site = self.site(&request, visitor)?;
-            let state = self.deps.consensus.objects();
-            verdict = access::authorize(
-                &state,
-                &site,
-                credential.as_ref().and_then(|one| one.verify(&state)),
-            );
+            if let Some(metadata) = access::metadata(&self.deps.consensus.objects(), &site, &request) {
+                return Ok(metadata);
+            }
+            if credential.is_none() {
+                credential = access::take_credential(&mut request, &self.deps.consensus.objects());
+            }
+            verified = self.verify(credential.as_ref()).await;
+            verdict = access::authorize(&self.deps.consensus.objects(), &site, &request, verified.clone());
         }
-        // A page's link to `/` means its own root. A request with an invalid token must get its 401.
+        // A page's link to `/` means its own root. A request with an invalid credential must get its 401.
         let is_astray = verdict.is_err() || site.agent.is_none() && access::wants_page(request.headers());
+        let known = verified.ok().flatten();
         if is_astray && credential.is_some() == known.is_some() {
             let (state, caller) = (self.deps.consensus.objects(), known.unwrap_or_default());
             if let Some(redirect) = prefix::back_to_page(&state, &site, &caller, &request) {
                 return Ok(redirect);
             }
         }
-        let (caller, agent) = verdict.map_err(|refusal| refusal.problem(request.headers()))?;
+        let (caller, agent) =
+            verdict.map_err(|refusal| refusal.problem(&self.deps.consensus.objects(), &site, &request))?;
         visitor.identify(&self.limits, &caller)?;
         let permit = Arc::new(self.limits.begin_call(&caller, client)?);
         let Some((expose, agent)) = agent.and_then(|agent| Some((*agent.spec.expose.clone()?, agent))) else {

@@ -8,16 +8,16 @@ use std::{collections::HashMap, sync::Mutex, time::Duration};
 
 use tokio::{sync::Notify, time::Instant};
 
-use super::limits::lock;
+use super::{access::CredentialId, limits::lock};
 use crate::{
     http::proxy::Upstream,
-    model::{PlacementId, Revision, TokenId},
+    model::{PlacementId, Revision},
 };
 
 const REUSE_FOR: Duration = Duration::from_secs(1);
 
-/// A process, and the token whose revocation cuts the connection off.
-pub(super) type PoolKey = (PlacementId, Revision, Option<TokenId>);
+/// A process, and the credential whose revocation or expiry cuts the connection off.
+pub(super) type PoolKey = (PlacementId, Revision, Option<CredentialId>);
 
 /// A connection, and when it was opened.
 pub(super) type Pooled = (Upstream, Instant);

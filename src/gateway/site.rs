@@ -74,6 +74,12 @@ impl Site {
         format!("{}://{}", self.scheme, self.authority)
     }
 
+    /// Whether a request's path is the root of its agent.
+    pub fn is_root(&self, path: &str) -> bool {
+        let before = 1 + usize::from(self.has_prefix);
+        path.splitn(before + 1, '/').nth(before).is_none_or(str::is_empty)
+    }
+
     /// The URL of the agent's root, without a trailing slash.
     pub fn base_url(&self) -> String {
         match self.agent.as_ref().filter(|_| self.has_prefix) {

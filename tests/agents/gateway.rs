@@ -1,7 +1,7 @@
 //! The gateway, with the official MCP and A2A clients and with Chromium.
 
 crate::python_modules::modules! {
-    "tests/gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble":
+    "tests/gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble, nanoidp":
     test_a2a,
     test_access,
     test_acme,
@@ -9,6 +9,8 @@ crate::python_modules::modules! {
     test_browser,
     test_http,
     test_http2,
+    test_jwt_page,
+    test_jwts,
     test_limits,
     test_mcp,
     test_reconfigure,

@@ -64,3 +64,9 @@ class Assistant(unittest.TestCase):
         self.say("ada", "Forget me")
         self.cluster.advance(7200)
         self.assertEqual((self.cluster.keys("chat"), self.reminders.receive()), ([], []))
+
+    def test_with_sign_in_only_the_owner_reaches_a_conversation_through_the_gateway(self) -> None:
+        with patch.object(self.chat.module, "ISSUER", "https://sso.example"):
+            for headers, status in (({}, 422), ({"Quorate-Caller-Key": "bob"}, 422), ({"Quorate-Caller-Key": "zo%C3%AB"}, 200)):
+                self.assertEqual(self.cluster.post("chat@zoë", "Hello", headers=headers).status, status)
+                self.assertEqual(self.cluster.get("chat@zoë", headers=headers).status, status)

@@ -39,11 +39,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Problem> {
-    let (method, path) = (request.method().clone(), request.uri().path());
-    let rest = path
-        .splitn(2 + usize::from(call.site.has_prefix), '/')
-        .nth(1 + usize::from(call.site.has_prefix));
-    let is_root = rest.is_none_or(str::is_empty);
+    let (method, is_root) = (request.method().clone(), call.site.is_root(request.uri().path()));
     match method {
         Method::GET | Method::HEAD if is_root => call.http(request).await,
         Method::POST | Method::DELETE if is_root => {

@@ -135,10 +135,10 @@ impl Visitor {
         self.handshakes.is_some()
     }
 
-    /// Counts the connection against the first token that it shows, and no longer against its source.
+    /// Counts the connection against the first caller that it shows, and no longer against its source.
     pub fn identify(&self, limits: &Limits, caller: &Caller) -> Result<(), Problem> {
-        if let (Some(token), Some(anonymous), None) = (caller.id(), &self.anonymous, self.identified.get())
-            && self.identified.set(limits.keep_connection(token)?).is_ok()
+        if let (Some(id), Some(anonymous), None) = (caller.id(), &self.anonymous, self.identified.get())
+            && self.identified.set(limits.keep_connection(id)?).is_ok()
         {
             anonymous.transferred();
         }

@@ -112,9 +112,9 @@ impl TraceContext {
     }
 }
 
-/// The names of the agent and of the caller's token, once a request is authorized.
+/// The names of the agent and of the caller, once a request is authorized.
 #[derive(Debug, Clone, Default)]
-struct Parties(Arc<OnceLock<(Name, Option<Name>)>>);
+struct Parties(Arc<OnceLock<(Name, Option<String>)>>);
 
 /// One request. Dropping it writes its records.
 pub(in crate::gateway) struct Entry {
@@ -172,8 +172,7 @@ impl Entry {
     /// Adds the agent and the caller to the entry of a request.
     pub fn identify(call: &Call, request: &Request) {
         if let Some(Parties(parties)) = request.extensions().get::<Parties>() {
-            let token = call.caller.token.as_ref().map(|token| token.name.clone());
-            parties.get_or_init(|| (call.agent.spec.name.clone(), token));
+            parties.get_or_init(|| (call.agent.spec.name.clone(), call.caller.label()));
         }
     }
 
@@ -190,7 +189,7 @@ impl Entry {
     }
 
     fn caller(&self) -> Option<&str> {
-        self.parties.0.get()?.1.as_ref().map(Name::as_str)
+        self.parties.0.get()?.1.as_deref()
     }
 
     /// A 4xx status is the caller's error, not the server's.

@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
 use self::signature::Fault;
-use super::{Call, stopping};
+use super::{Call, access::Caller, stopping};
 use crate::{
     http::{Code, Problem, json_text, proxy::PublicRequest},
     model::{
@@ -48,6 +48,9 @@ const WITHHELD: [&str; 12] = [
     "via",
     "x-forwarded-",
 ];
+
+/// The path at which the subject of a JWT reaches its own key.
+const OWN_KEY: &str = "@me";
 
 /// The hub's limits on the headers of a message.
 const MAX_HEADERS: usize = 32;
@@ -179,6 +182,14 @@ fn parse_address(call: &Call, path: &str) -> Result<Address, Problem> {
         );
         return Err(Problem::new(Code::NoSuchPath, detail));
     }
+    if rest == OWN_KEY && matches!(call.caller, Caller::Jwt(_)) {
+        let key = call.caller.own_key(spec).ok_or_else(|| {
+            let detail =
+                format!("`{OWN_KEY}` needs a rule with `key_claim` for this agent: put a key into the path");
+            Problem::new(Code::Forbidden, detail)
+        })?;
+        return Ok(Address::Key(spec.name.clone(), key));
+    }
     let invalid = |why: String| Problem::new(Code::InvalidName, why);
     let key = percent_decode_str(rest)
         .decode_utf8()
@@ -248,18 +259,20 @@ fn refuse(call: &Call, fault: &Fault) -> Problem {
     Problem::new(Code::Unauthenticated, fault.to_string())
 }
 
-/// Delivery ids are scoped to a token and a key, so that one caller cannot suppress the deliveries of another.
+/// Delivery ids are scoped to a caller and a key, so that one caller cannot suppress the deliveries of another.
 pub(super) fn message_id(call: &Call, to: &Address, delivery: Option<Vec<u8>>) -> SmolStr {
     let Some(delivery) = delivery else {
         return format!("{:032x}", rand::random::<u128>()).into();
     };
-    let (token, key) = (
-        call.caller.id().map_or(0, |id| id.0),
+    let (caller, key) = (
+        call.caller
+            .id()
+            .map_or_else(|| "0".to_owned(), |id| id.to_string()),
         to.key().map_or("", Key::as_str),
     );
     let scope = match senders::is_id_shared_by_keys(scheme_of(call)) {
         true => "signed/".to_owned(),
-        false => format!("{token}/{}/{key}", key.len()),
+        false => format!("{caller}/{}/{key}", key.len()),
     };
     HEXLOWER
         .encode(
@@ -305,7 +318,7 @@ pub(super) fn message(
     message
 }
 
-/// The request's headers and query, as far as they fit. The gateway's own come first.
+/// The request's headers and query, as far as they fit. The gateway's own come first, starting with the caller's identity.
 fn headers(request: &PublicRequest) -> BTreeMap<SmolStr, String> {
     let is_withheld = |name: &str| {
         WITHHELD
@@ -318,7 +331,10 @@ fn headers(request: &PublicRequest) -> BTreeMap<SmolStr, String> {
         .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
     let mut all: Vec<_> = sent.filter(|(name, _)| !is_withheld(name)).collect();
     all.extend(request.uri.query().map(|query| ("quorate-query", query)));
-    all.sort_by_key(|(name, _)| !name.starts_with("quorate-") && *name != "content-type");
+    all.sort_by_key(|(name, _)| {
+        let is_ordinary = !name.starts_with("quorate-") && *name != "content-type";
+        (!name.starts_with("quorate-caller"), is_ordinary)
+    });
     let (mut kept, mut room) = (BTreeMap::new(), MAX_HEADER_BYTES);
     for (name, value) in all {
         let bytes = name.len() + value.len();
