@@ -48,12 +48,11 @@ fn caller_rules(state: &State) -> impl Iterator<Item = &Arc<SsoRule>> {
     state.sso_rules().filter(|rule| rule.spec.is_for_callers())
 }
 
-/// Whether a bearer value claims to be a JWT of an issuer that a rule for callers names. It verifies nothing.
+/// Whether a bearer value claims to be a JWT with the issuer and the audience of a rule for callers. It verifies nothing.
 pub(crate) fn is_caller_jwt(state: &State, bearer: &str) -> bool {
     caller_rules(state).next().is_some()
-        && unverified_claims(bearer).is_some_and(|claims| {
-            caller_rules(state).any(|rule| claims.text("iss") == Some(rule.spec.issuer.as_str()))
-        })
+        && unverified_claims(bearer)
+            .is_some_and(|claims| caller_rules(state).any(|rule| claims.is_addressed_to(&rule.spec)))
 }
 
 /// The number of rules for callers, and their latest version. Every change of those rules changes one of the two.

@@ -65,6 +65,7 @@ impl Base {
                 keyring: self.identity.keyring.clone(),
                 traffic: status.traffic.clone(),
                 export: self.telemetry.calls.clone(),
+                verifier: self.verifier.clone(),
             },
             fallback: match &ports.certificate {
                 Some(files) => files.clone() as Arc<dyn ResolvesServerCert>,
