@@ -17,6 +17,7 @@ mod host;
 mod hub;
 mod images;
 mod migrations;
+mod namespaces;
 mod processes;
 mod python;
 mod python_modules;

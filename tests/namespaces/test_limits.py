@@ -1,0 +1,131 @@
+"""Quotas, and the limits on what a scoped token may deploy and read. Each test has namespaces of its own."""
+
+import subprocess
+from typing import Any
+
+from api import UNPLACED, Api, ClusterTest, archive, digest
+from managers import until
+from population import script
+
+
+class Limits(ClusterTest):
+    def team(self, name: str, **quota: int) -> Api:
+        """Creates a namespace, and returns an operator of it."""
+        self.admin.call("PUT", f"namespaces/{name}", {"quota": quota})
+        return self.admin.create_token(name, "operator", name)
+
+    def holdings(self, name: str) -> list[Any]:
+        agents = [(one["id"], one["generation"], one["spec"]) for one in self.admin.items("agents") if name in one["name"]]
+        mailboxes = [(one["address"], one["bytes"]) for one in self.admin.items("hub/mailboxes") if name in one["address"]]
+        return [agents, mailboxes, self.admin.get(f"namespaces/{name}")["usage"]]
+
+    def assert_over_quota(self, api: Api, name: str, field: str, limit: int, request: tuple[str, str, object]) -> None:
+        before = self.holdings(name)
+        code = "mailbox_full" if field == "mailbox_bytes" else "quota_exceeded"
+        self.assert_problem(api.send(*request), 409, code, f"`{name}`", f"`{field}`", f"is {limit}")
+        self.assertEqual(self.holdings(name), before)
+
+    def test_each_quota_of_agents_names_its_limit_and_changes_nothing(self) -> None:
+        spec = UNPLACED | {"resources": {"cpu_millis": 100, "memory_bytes": 1 << 26}}
+        for field, limit in {"agents": 1, "replicas": 1, "cpu_millis": 150, "memory_bytes": 3 << 25}.items():
+            with self.subTest(field):
+                name = f"few_{field}"
+                team = self.team(name, **{field: limit})
+                team.call("POST", "agents", spec | {"name": f"{name}-first"})
+                second = ("POST", "agents", spec | {"name": f"{name}-second"})
+                growth = [
+                    ("POST", f"agents/{name}-first/scale", {"replicas": 2}),
+                    ("PUT", f"agents/{name}-first", spec | {"name": f"{name}-first", "replicas": 2}),
+                ]
+                for request in [second] if field == "agents" else [second, *growth]:
+                    self.assert_over_quota(team, name, field, limit, request)
+                self.assert_over_quota(self.admin, name, field, limit, second)
+                self.admin.call("PUT", f"namespaces/{name}", {"quota": {field: 2 * limit}})
+                team.call(*second)
+
+    def test_the_quota_of_blobs_names_its_limit_and_changes_nothing(self) -> None:
+        first, second = archive("blobs-first"), archive("blobs-second")
+        limit = len(first) + 100
+        team = self.team("blobs", blob_bytes=limit)
+        self.assertEqual(team.upload(first).status, 200)
+        self.assert_over_quota(team, "blobs", "blob_bytes", limit, ("POST", f"bundles/{digest(second)}", second))
+        self.assertEqual(self.admin.send("GET", f"bundles/{digest(second)}").status, 404)
+
+        team.call("POST", "agents", UNPLACED | {"name": "blobs-saver"})
+        team.call("POST", "agents/blobs-saver/pause")
+        path = f"agents/blobs-saver/checkpoints?replica=1&size={len(second)}&sha256={digest(second)}"
+        self.assert_over_quota(team, "blobs", "blob_bytes", limit, ("POST", path, second))
+        self.assertEqual(team.items("agents/blobs-saver/checkpoints"), [])
+
+    def test_the_quota_of_mailboxes_names_its_limit_and_changes_nothing(self) -> None:
+        team = self.team("mail", mailbox_bytes=6000)
+        team.call("PUT", "hub/inboxes/mail-inbox", {})
+        message = ("POST", "hub/send", {"to": "inbox:mail-inbox", "text": "x" * 4000})
+        team.call(*message)
+        self.assert_over_quota(team, "mail", "mailbox_bytes", 6000, message)
+        team.call("POST", "hub/mailboxes/purge", {"address": "inbox:mail-inbox"})
+        team.call(*message)
+
+    def test_a_viewer_with_logs_reads_only_the_logs_of_its_namespace(self) -> None:
+        for name in ("near", "far"):
+            self.team(name).call("POST", "agents", script(name) | {"name": f"{name}-printer", "keyed": True})
+            self.admin.wait_for(f"{name}-printer", "running")
+            until(
+                "it has printed", lambda name=name: f"{name}-output" in self.admin.send("GET", f"agents/{name}-printer/logs").text
+            )
+        reader = self.admin.create_token("reader", "viewer", "near", logs=True)
+        self.assertIn("near-output", reader.send("GET", "agents/near-printer/logs").text)
+        for agent in ("far-printer", self.admin.get("agents/far-printer")["id"]):
+            self.assert_problem(reader.send("GET", f"agents/{agent}/logs"), 404, "not_found")
+        for method, path in (("GET", "exec"), ("GET", "keys"), ("POST", "stop")):
+            self.assert_problem(reader.send(method, f"agents/near-printer/{path}"), 403, "forbidden")
+        viewer = self.admin.create_token("viewer", "viewer", "near")
+        self.assert_problem(viewer.send("GET", "agents/near-printer/logs"), 403, "forbidden")
+
+    def test_a_rollback_to_a_spec_with_a_foreign_secret_is_refused(self) -> None:
+        team, spec = self.team("back"), UNPLACED | {"name": "back-web"}
+        self.admin.call("PUT", "secrets/vault-key", b"hidden")
+        self.admin.call("POST", "agents", spec | {"secrets": [{"name": "vault-key"}]})
+        team.call("PUT", "agents/back-web", spec)
+        for query in ("", "?dry_run=true"):
+            refusal = team.send("POST", f"agents/back-web/rollback{query}", {"generation": 1})
+            self.assert_problem(refusal, 403, "forbidden", "`secrets`")
+        self.assertEqual(team.get("agents/back-web")["generation"], 2)
+        self.admin.call("POST", "agents/back-web/rollback", {"generation": 1})
+
+    def test_agent_run_gets_only_the_secrets_of_its_namespace(self) -> None:
+        team = self.team("ci")
+        self.team("bank").call("PUT", "secrets/bank-key", b"bank-password")
+        team.call("PUT", "secrets/ci-key", b"ci-password")
+
+        def run(name: str, secret: str) -> subprocess.CompletedProcess[str]:
+            line = [self.cluster.program, "agent", "run", "--name", name, "--secret", f"{secret}=KEY"]
+            line += ["--", "/bin/sh", "-c", 'echo "$KEY"']
+            env, nothing = self.cluster.env_with(team.token), subprocess.DEVNULL
+            return subprocess.run(
+                line, cwd=self.cluster.home, env=env, stdin=nothing, capture_output=True, text=True, check=False
+            )
+
+        refused = run("ci-foreign", "bank-key")
+        self.assertNotEqual(refused.returncode, 0)
+        self.assertIn("outside namespace `ci`", refused.stderr)
+        self.assertNotIn("bank-password", refused.stdout + refused.stderr)
+        self.assertEqual(self.admin.send("GET", "agents/ci-foreign").status, 404)
+        allowed = run("ci-own", "ci-key")
+        self.assertIn("ci-password", allowed.stdout, allowed.stderr)
+
+    def test_a_bundle_needs_its_content_and_not_only_its_digest(self) -> None:
+        owner, other, content = self.team("author"), self.team("copier"), archive("the same code")
+        path, spec = f"bundles/{digest(content)}", UNPLACED | {"bundles": {"code": digest(content)}}
+        self.assertEqual(owner.upload(content).status, 200)
+        owner.call("POST", "agents", spec | {"name": "author-web"})
+
+        self.assertEqual(other.call("POST", f"{path}?size={len(content)}", b"")["received"], 0)
+        self.assertEqual(other.send("POST", path, archive("other code")).status // 100, 4)
+        self.assert_problem(other.send("GET", f"{path}/content"), 404, "not_found")
+        self.assertEqual(other.send("POST", "agents", spec | {"name": "copier-web"}).status // 100, 4)
+
+        self.assertEqual(other.upload(content).status, 200)
+        other.call("POST", "agents", spec | {"name": "copier-web"})
+        for team in (owner, other):
+            self.assertIn("the same code", team.send("GET", f"{path}/content").text)
