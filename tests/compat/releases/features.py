@@ -157,7 +157,7 @@ class Version2:
 
 
 class Version3:
-    """Machines, the circuit breaker's hold, health checks without a port, draining, retries and keys over HTTP."""
+    """Machines, the circuit breaker's hold, health checks without a port, draining, retries, keys over HTTP and namespaces."""
 
     SLOW_WORK: ClassVar[dict[str, dict[str, object]]] = {
         "drained": {"drain_seconds": 30},
@@ -185,6 +185,19 @@ class Version3:
         specs = {f"the spec of `{name}`": partial(deploy, name) for name in self.SLOW_WORK}
         return {**specs, "a token for keys": partial(self._cli, "token", "create", "europe", "--agent", "chatting@eu/*")}
 
+    def _teams(self) -> dict[str, Callable[[], object]]:
+        create = partial(self._cli, "token", "create")
+        return {
+            "a namespace": partial(self._cli, "namespace", "create", "team"),
+            "a scoped token": partial(create, "team-ci", "--role", "operator", "--namespace", "team"),
+            "a viewer with logs": partial(create, "team-reader", "--role", "viewer", "--logs"),
+        }
+
+    def _add_sso_rule(self) -> None:
+        # Only the rejection is checked, because a rule needs a running issuer. A manager's own address stands in for one.
+        issuer = ("--issuer", self._cluster.client_environment()["QUORATE_ENDPOINT"].split(",")[0], "--audience", "quorate")
+        self._cli("sso", "add", "team", *issuer, "--claim", "groups=team", "--role", "viewer")
+
     def _hold(self) -> None:
         self._cli("cluster", "liveness", "set", "--breaker-hold", "true")
 
@@ -194,16 +207,19 @@ class Version3:
     def require_rejected(self) -> None:
         require_finalize_advice({"a health check without a port": self._deploy, "the breaker's hold": self._hold})
         require_finalize_advice(self._slow_work())
+        require_finalize_advice({**self._teams(), "a rule for single sign-on": self._add_sso_rule})
+        created = [one["name"] for path in ("namespaces", "tokens", "sso/rules") for one in self._cluster.items(path)]
+        require(not any(name.startswith("team") for name in created), f"a rejected object is among {created}")
         require(self._machines() == {None}, "a container has a machine before the cluster was finalized")
 
     def use(self) -> None:
         self._deploy()
         self._cli("agent", "stop", "checked")
         self._hold()
-        for step in self._slow_work().values():
+        for step in (self._slow_work() | self._teams()).values():
             step()
         until("a runner has reported its machine", lambda: any(self._machines()))
-        progress("  machines, the breaker's hold and health checks without a port work")
+        progress("  machines, the breaker's hold, health checks without a port and namespaces work")
 
     def require_kept(self) -> None:
         for manager in MANAGERS:
@@ -215,6 +231,10 @@ class Version3:
             )
             scopes = {one["name"]: one.get("scope") for one in self._cluster.get("tokens", manager)["items"]}
             require(contains(scopes, {"europe": {"keys": ["agent:chatting@eu/*"]}}), f"manager {manager} has the tokens {scopes}")
+            tokens = {one["name"]: one for one in self._cluster.items("tokens", manager)}
+            teams = {"team-ci": {"namespaces": ["team"]}, "team-reader": {"logs": True}}
+            require(contains(tokens, teams), f"manager {manager} has the tokens {tokens}")
+            require(self._cluster.get("namespaces/team", manager)["name"] == "team", f"manager {manager} lost a namespace")
             for name, fields in self.SLOW_WORK.items():
                 spec = self._cluster.get(f"agents/{name}", manager)["spec"]
                 require(contains(spec, fields), f"manager {manager} has {spec}")
