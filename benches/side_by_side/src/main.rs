@@ -31,6 +31,7 @@
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
 //! | `outages` | another measurement: what callers see when a machine dies, during planned changes, and without a quorum |
+//! | `namespaces` | another measurement: reads and lists with a token that is limited to a namespace |
 #![forbid(unsafe_code)]
 
 mod bundle;
@@ -49,6 +50,7 @@ mod hub;
 mod keys;
 mod load;
 mod machine;
+mod namespaces;
 mod nomad;
 mod options;
 mod outages;
@@ -101,6 +103,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                     Some(Command::Gateway(options)) => gateway::run(options).await,
                     Some(Command::Nomad(options)) => nomad::run(options).await,
                     Some(Command::Outages(options)) => outages::run(options).await,
+                    Some(Command::Namespaces(options)) => namespaces::run(options).await,
                     None => round::run(&arguments.side_by_side).await,
                 }
             } => done,

@@ -34,6 +34,7 @@ pub enum Command {
     Gateway(crate::gateway::Options),
     Nomad(crate::nomad::Options),
     Outages(crate::outages::Options),
+    Namespaces(crate::namespaces::Options),
 }
 
 impl Arguments {
@@ -47,7 +48,8 @@ impl Arguments {
                 | Command::Keys(_)
                 | Command::Gateway(_)
                 | Command::Nomad(_)
-                | Command::Outages(_),
+                | Command::Outages(_)
+                | Command::Namespaces(_),
             ) => machine_cores(),
             None => self.side_by_side.workers,
         }

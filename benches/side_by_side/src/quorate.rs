@@ -161,8 +161,12 @@ fn configuration_path(dir: &Path, manager: usize) -> PathBuf {
 
 fn authorization(token: &Path) -> Result<HeaderValue> {
     let token = fs::read_to_string(token).with_context(|| format!("{} cannot be read", token.display()))?;
-    let mut value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
-        .context("the admin token is no header value")?;
+    bearer(token.trim())
+}
+
+fn bearer(token: &str) -> Result<HeaderValue> {
+    let mut value =
+        HeaderValue::try_from(format!("Bearer {token}")).context("the token is not a valid header value")?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -226,6 +230,7 @@ impl Target for Quorate {
             .into_iter()
             .map(|link| QuorateClient {
                 manager: Arc::clone(manager),
+                authorization: manager.authorization.clone(),
                 link,
             })
             .collect())
@@ -239,7 +244,11 @@ impl Target for Quorate {
         let manager = Arc::clone(&self.managers[member]);
         let link = Link::open(&manager.endpoint, self.sharing).await?;
         let path = manager.status.clone();
-        let mut client = QuorateClient { manager, link };
+        let mut client = QuorateClient {
+            authorization: manager.authorization.clone(),
+            manager,
+            link,
+        };
         let (status, body) = client.call(Method::GET, path, Bytes::new()).await?;
         if status != StatusCode::OK {
             bail!("the cluster's status was answered {status}: {}", excerpt(&body));
@@ -274,10 +283,20 @@ impl Link {
 /// One client of one manager, with one request under way at a time.
 pub struct QuorateClient {
     manager: Arc<Manager>,
+    authorization: HeaderValue,
     link: Link,
 }
 
 impl QuorateClient {
+    /// Replaces the token of its requests, which is the admin's at first.
+    ///
+    /// # Errors
+    /// The token is not a valid header value.
+    pub fn use_token(&mut self, token: &str) -> Result<()> {
+        self.authorization = bearer(token)?;
+        Ok(())
+    }
+
     /// Makes any call of the API. The path is what follows `/api/v1/`, and the body of a POST is JSON.
     ///
     /// # Errors
@@ -313,7 +332,7 @@ impl QuorateClient {
     ) -> Result<(StatusCode, Bytes)> {
         let mut request = Request::new(Full::new(body));
         let headers = request.headers_mut();
-        headers.insert(AUTHORIZATION, self.manager.authorization.clone());
+        headers.insert(AUTHORIZATION, self.authorization.clone());
         if method == Method::PUT || method == Method::POST {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
         }

@@ -7,8 +7,9 @@
 //! | `options` | flags |
 //! | `stage` | managers, the runner, the command line and memory samples |
 //! | `relay` | counts the bytes that are sent to a manager |
-//! | `measure` | the measurements |
+//! | `measure`, `crowd` | the measurements |
 
+mod crowd;
 mod measure;
 mod options;
 mod relay;
@@ -53,15 +54,46 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, figures: &mut
     for measurement in &options.only {
         let name = format!("{measurement:?}").to_lowercase();
         eprintln!("measuring {name}");
-        let stage = Stage::start(binary, RunDir::create(dir.join(&name), options.keep)?).await?;
+        let dir = RunDir::create(dir.join(&name), options.keep)?;
         let measured = match measurement {
-            Measurement::Latency => measure::latency(&stage, options.rounds).await,
-            Measurement::Bundle => measure::bundle(&stage, options.bundle_mib).await,
-            Measurement::State => measure::state(&stage, options.state_mib).await,
-            Measurement::Sqlite => measure::sqlite(&stage, options.sqlite_mib, &options.python).await,
+            Measurement::Latency => {
+                on_stage(binary, dir, async |stage| {
+                    measure::latency(stage, options.rounds).await
+                })
+                .await
+            }
+            Measurement::Bundle => {
+                on_stage(binary, dir, async |stage| {
+                    measure::bundle(stage, options.bundle_mib).await
+                })
+                .await
+            }
+            Measurement::State => {
+                on_stage(binary, dir, async |stage| {
+                    measure::state(stage, options.state_mib).await
+                })
+                .await
+            }
+            Measurement::Sqlite => {
+                on_stage(binary, dir, async |stage| {
+                    measure::sqlite(stage, options.sqlite_mib, &options.python).await
+                })
+                .await
+            }
+            Measurement::Crowd => crowd::run(binary, dir, options).await,
         };
         figures.extend(measured.with_context(|| format!("the measurement `{name}` failed"))?);
-        stage.end().await?;
     }
     Ok(())
+}
+
+async fn on_stage(
+    binary: &Path,
+    dir: RunDir,
+    measure: impl AsyncFnOnce(&Stage) -> Result<Vec<Figure>>,
+) -> Result<Vec<Figure>> {
+    let stage = Stage::start(binary, dir).await?;
+    let figures = measure(&stage).await?;
+    stage.end().await?;
+    Ok(figures)
 }

@@ -9,13 +9,14 @@ use clap::{Args, ValueEnum, value_parser};
 /// Each measurement starts three managers and one runner on fresh data. `latency` times `quorate deploy` after a one-line
 /// change to a shell script, and without a change. `bundle` and `state` report the peak growth of each process's anonymous
 /// resident memory, sampled every 5 ms, while incompressible data is stored and fetched. `sqlite` counts the bytes that the
-/// runner sends to save a database after 1 % of its pages were appended.
+/// runner sends to save a database after 1 % of its pages were appended. `crowd` compares a deploy into a container that
+/// runs many agents with one into an empty container.
 ///
 /// The default sizes need about 8 GiB of disk. For a quick look, try `--rounds 1 --bundle-mib 64 --state-mib 64 --sqlite-mib 20`.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
     /// Measurements, separated by commas
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["latency", "bundle", "state", "sqlite"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["latency", "bundle", "state", "sqlite", "crowd"])]
     pub only: Vec<Measurement>,
     /// Deploys with and without a change; the table shows their medians
     #[arg(long, default_value_t = 9, value_parser = value_parser!(u32).range(1..=1000))]
@@ -29,6 +30,9 @@ pub struct Options {
     /// The size of the SQLite file
     #[arg(long, value_name = "MIB", default_value_t = 200, value_parser = value_parser!(u64).range(1..=1000))]
     pub sqlite_mib: u64,
+    /// The number of running agents in the crowded container
+    #[arg(long, value_name = "AGENTS", default_value_t = 1000, value_parser = value_parser!(u32).range(1..=10_000))]
+    pub crowd: u32,
     /// The quorate binary (default: next to this program)
     #[arg(long, value_name = "BIN")]
     pub quorate: Option<PathBuf>,
@@ -57,4 +61,6 @@ pub enum Measurement {
     State,
     /// The bytes sent to save a SQLite file that has grown
     Sqlite,
+    /// The time until a new agent runs, in a crowded and in an empty container
+    Crowd,
 }
