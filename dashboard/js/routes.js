@@ -5,24 +5,25 @@
  * @property {string} pattern
  * @property {() => Promise<{default: import("./core/page.js").View}>} load
  * @property {string} [role] The least role that may open it; `viewer` by default.
+ * @property {boolean} [cluster] Whether it shows the cluster itself, which a token with namespaces cannot read.
  */
 
 /** @type {Route[]} */
 export const ROUTES = [
   { pattern: "/", load: () => import("./views/overview/index.js") },
-  { pattern: "/topology", load: () => import("./views/topology/index.js") },
-  { pattern: "/containers", load: () => import("./views/containers/list.js") },
-  { pattern: "/containers/:name/:tab?", load: () => import("./views/containers/detail.js") },
-  { pattern: "/discovery", load: () => import("./views/containers/discovery.js") },
-  { pattern: "/engines", load: () => import("./views/engines/list.js") },
-  { pattern: "/engines/:name/:tab?", load: () => import("./views/engines/detail.js") },
-  { pattern: "/pools", load: () => import("./views/pools/list.js") },
-  { pattern: "/pools/:name/:tab?", load: () => import("./views/pools/detail.js") },
+  { pattern: "/topology", cluster: true, load: () => import("./views/topology/index.js") },
+  { pattern: "/containers", cluster: true, load: () => import("./views/containers/list.js") },
+  { pattern: "/containers/:name/:tab?", cluster: true, load: () => import("./views/containers/detail.js") },
+  { pattern: "/discovery", cluster: true, load: () => import("./views/containers/discovery.js") },
+  { pattern: "/engines", cluster: true, load: () => import("./views/engines/list.js") },
+  { pattern: "/engines/:name/:tab?", cluster: true, load: () => import("./views/engines/detail.js") },
+  { pattern: "/pools", cluster: true, load: () => import("./views/pools/list.js") },
+  { pattern: "/pools/:name/:tab?", cluster: true, load: () => import("./views/pools/detail.js") },
   { pattern: "/agents", load: () => import("./views/agents/list.js") },
   { pattern: "/agents/:name/edit", role: "operator", load: () => import("./views/agents/edit.js") },
   { pattern: "/agents/:name/:tab?", load: () => import("./views/agents/detail.js") },
   { pattern: "/deploy", role: "operator", load: () => import("./views/agents/deploy.js") },
-  { pattern: "/stops", load: () => import("./views/stops/list.js") },
+  { pattern: "/stops", cluster: true, load: () => import("./views/stops/list.js") },
   { pattern: "/gateway", load: () => import("./views/gateway/list.js") },
   { pattern: "/messages/:tab?", load: () => import("./views/messages/index.js") },
   { pattern: "/events", load: () => import("./views/history/events.js") },
@@ -30,6 +31,7 @@ export const ROUTES = [
   { pattern: "/configs", load: () => import("./views/settings/configs.js") },
   { pattern: "/configs/:name", load: () => import("./views/settings/config.js") },
   { pattern: "/secrets", load: () => import("./views/settings/secrets.js") },
+  { pattern: "/namespaces", load: () => import("./views/namespaces/list.js") },
   { pattern: "/tokens", role: "admin", load: () => import("./views/settings/tokens.js") },
 ];
 
@@ -56,6 +58,7 @@ export const DESTINATIONS = [
   { path: "/pools", label: "Pools", icon: "pool", key: "p" },
   { path: "/discovery", label: "Discovery", icon: "discovery", key: "d" },
   { path: "/events", label: "Events", icon: "events", key: "e", section: "Cluster" },
+  { path: "/namespaces", label: "Namespaces", icon: "namespace", key: "y" },
   { path: "/audit", label: "Audit", icon: "audit", key: "u" },
   { path: "/tokens", label: "Tokens", icon: "token", key: "k" },
 ];

@@ -8,6 +8,7 @@ crate::python_modules::modules! {
     test_engines,
     test_failover,
     test_messages,
+    test_namespaces,
     test_overview,
     test_settings,
     test_sign_in,

@@ -174,6 +174,14 @@ class Settings(ActionTest):
             self.assertNotIn("builder", self.names("tokens"))
             self.assertRaises(QuorateError, client.agents)
 
+    def test_a_cluster_without_namespaces_shows_them_to_admins_only(self) -> None:
+        page = self.open("/agents", role="operator")
+        expect(page.locator("body")).not_to_contain_text("amespace")
+        page = self.open("/agents")
+        expect(page.get_by_role("main")).not_to_contain_text("amespace")
+        page.get_by_role("link", name="Namespaces").click()
+        expect(page.get_by_text("No namespaces yet")).to_be_visible()
+
     def test_a_join_token_is_shown_once_and_revoked(self) -> None:
         def created() -> list[dict[str, object]]:
             return [one for one in self.client.api("GET", "cluster/join-tokens")["items"] if one["labels"].get("rack")]

@@ -52,6 +52,7 @@ OFFERED = {
     "/pools/batch/events": {"admin": "Delete, Edit"},
     "/gateway": {"admin": "New caller token"},
     "/events": {"viewer": "Export"},
+    "/namespaces": {"admin": "New namespace"},
     "/audit": {"admin": "Export"},
     "/tokens": {"admin": "New API token, New join token, Revoke"},
 }

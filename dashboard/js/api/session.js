@@ -6,6 +6,9 @@
  * @property {string} name
  * @property {string} token_id
  * @property {string} role
+ * @property {string[]} [namespaces] The namespaces that the token is limited to.
+ * @property {boolean} [logs] Whether a viewer may also read logs.
+ * @property {{name: string} | null} [identity] The person or job that signed in through an issuer.
  * @property {number} expires_at
  * @property {number} renewable_until
  * @property {number} expires_in_seconds
@@ -55,4 +58,34 @@ export function setSession(identity, problem = "") {
  */
 export function can(role) {
   return ROLES.indexOf(session.identity?.role ?? "") >= ROLES.indexOf(role);
+}
+
+export function canReadLogs() {
+  return can("operator") || Boolean(session.identity?.logs);
+}
+
+/** Returns the namespaces that the token is limited to; none if it covers the whole cluster. */
+export function ownNamespaces() {
+  return session.identity?.namespaces ?? [];
+}
+
+/** Returns whether the token is limited to namespaces. It then cannot read or change the cluster itself. */
+export function isScoped() {
+  return ownNamespaces().length > 0;
+}
+
+/**
+ * Returns whether the token covers the agent, config, secret, inbox or topic with this name.
+ * @param {string} name
+ */
+export function covers(name) {
+  return !isScoped() || ownNamespaces().includes(name.split(/[-.]/)[0]);
+}
+
+/**
+ * Returns an example name that the token may use.
+ * @param {string} name
+ */
+export function exampleName(name) {
+  return isScoped() ? `${ownNamespaces()[0]}-${name}` : name;
 }

@@ -3,6 +3,7 @@
 import { get } from "../api/client.js";
 import { connection, connectionState, managerOrigins, updateConnection } from "../api/connection.js";
 import { Resource, refreshAll } from "../api/resource.js";
+import { isScoped, ownNamespaces } from "../api/session.js";
 
 /**
  * @typedef {object} Manager
@@ -28,9 +29,18 @@ import { Resource, refreshAll } from "../api/resource.js";
 
 const PERIOD = 1500;
 const TIMEOUT = 4000;
+const MAX_KNOWN_NAMESPACES = 100;
 
-/** @type {{status: Resource<Status> | null, stops: Resource<{items: any[]}> | null}} */
-export const cluster = { status: null, stops: null };
+/**
+ * @type {{status: Resource<Status> | null, stops: Resource<{items: any[]}> | null,
+ *   namespaces: Resource<{items: {name: string}[], continue?: string | null}> | null}}
+ */
+export const cluster = { status: null, stops: null, namespaces: null };
+
+/** Returns the names of the token's namespaces, or else of the first ones of the cluster. */
+export function knownNamespaces() {
+  return cluster.namespaces?.data?.items.map(({ name }) => name) ?? ownNamespaces();
+}
 
 /** @param {Status} status */
 export function quorumOf({ leader, managers }) {
@@ -76,7 +86,10 @@ export function watchCluster(signal) {
     return status;
   };
   cluster.status = new Resource(() => "/cluster/status", signal, { every: PERIOD, read });
-  cluster.stops = new Resource(() => "/emergency-stops", signal, { every: 30_000 });
+  cluster.stops = new Resource(() => (isScoped() ? null : "/emergency-stops"), signal, { every: 30_000 });
+  const namespaces = isScoped() ? null : `/namespaces?limit=${MAX_KNOWN_NAMESPACES}`;
+  cluster.namespaces = new Resource(() => namespaces, signal, { every: 30_000, events: false });
   cluster.status.sync();
   cluster.stops.sync();
+  cluster.namespaces.sync();
 }

@@ -1,7 +1,7 @@
 // Everything around the view: the sidebar, the top bar and the banners.
 
 import { connection, connectionState } from "../api/connection.js";
-import { can, session } from "../api/session.js";
+import { can, isScoped, ownNamespaces, session } from "../api/session.js";
 import { signOut } from "../api/sign-in.js";
 import { h } from "../core/dom.js";
 import { clock, duration, plural } from "../core/format.js";
@@ -43,7 +43,8 @@ function sidebar() {
     entry.section && h("p.nav-section", entry.section),
     h("a", { href: href(entry.path), "aria-current": entry.path === section ? "page" : null }, icon(entry.icon), entry.label),
   ]);
-  const { name, role } = session.identity ?? {};
+  const name = session.identity?.identity?.name ?? session.identity?.name;
+  const scope = isScoped() ? ` in ${ownNamespaces().join(", ")}` : "";
   const onkeydown = (/** @type {KeyboardEvent} */ event) => event.key === "Escape" && closeMenu();
   return h(
     "aside.sidebar",
@@ -52,7 +53,7 @@ function sidebar() {
     h("nav", { "aria-label": "Main", onclick: closeMenu }, links),
     h(
       "div.account",
-      h("div", h("span.account-name", { title: name }, name), h("span.muted", `Role: ${role}`)),
+      h("div", h("span.account-name", { title: name }, name), h("span.muted", `Role: ${session.identity?.role}${scope}`)),
       themeButton(),
       iconButton("leave", "Sign out", { onclick: signOut }),
     ),
@@ -80,12 +81,13 @@ function topBar() {
     h("button.search-button", { type: "button", onclick: openSearch }, icon("search"), "Search", h("kbd.optional", "/")),
     h("span.spacer"),
     h("span.connection", connectionBadge()),
-    h(
-      "a.button.small.stop-link",
-      { href: href("/stops"), "aria-label": stopLabel },
-      icon("emergency"),
-      h("span.optional", stopLabel),
-    ),
+    !isScoped() &&
+      h(
+        "a.button.small.stop-link",
+        { href: href("/stops"), "aria-label": stopLabel },
+        icon("emergency"),
+        h("span.optional", stopLabel),
+      ),
     iconButton("help", "Keyboard shortcuts", { class: "optional", onclick: openHelp }),
   );
 }

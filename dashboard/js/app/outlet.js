@@ -1,13 +1,14 @@
 // Opens the view for the current URL, and closes the previous one.
 
 import { connection } from "../api/connection.js";
-import { can, session } from "../api/session.js";
+import { can, isScoped, session } from "../api/session.js";
 import { h, redraw, redrawNow, VNode } from "../core/dom.js";
 import { Page } from "../core/page.js";
 import { currentPath, href, match } from "../core/router.js";
 import { DESTINATIONS, ROUTES } from "../routes.js";
 import { closeDialog } from "../ui/dialog.js";
 import { empty, pageHeader, skeleton } from "../ui/layout.js";
+import { knownNamespaces } from "./cluster.js";
 
 /** @typedef {import("../core/page.js").View} View */
 /** @typedef {import("../routes.js").Route} Route */
@@ -25,9 +26,13 @@ function routeOf(path) {
   return ROUTES.find(({ pattern }) => match(pattern, path));
 }
 
-/** Returns the entries of the sidebar that the role may open. */
+/** Returns the entries of the sidebar that the token may open. Until there is a namespace, only admins need their view. */
 export function destinations() {
-  return DESTINATIONS.filter(({ path }) => can(routeOf(path)?.role ?? "viewer"));
+  return DESTINATIONS.filter(({ path }) => {
+    const route = routeOf(path);
+    if (path === "/namespaces") return can("admin") || knownNamespaces().length > 0;
+    return can(route?.role ?? "viewer") && !(route?.cluster && isScoped());
+  });
 }
 
 /**
@@ -64,6 +69,8 @@ function viewOf(route) {
   if (!route) return problemView("Page not found", "No view has this address.");
   const { role = "viewer" } = route;
   if (!can(role)) return problemView("Not allowed", `This view needs the ${role} role, and yours is ${session.identity?.role}.`);
+  if (route.cluster && isScoped())
+    return problemView("Not allowed", "This view shows the whole cluster, and your token is limited to namespaces.");
   return loaded.get(route) ?? load(route).catch(unavailableView);
 }
 

@@ -1,6 +1,7 @@
 // The search box, which finds views and any object of the cluster.
 
 import { Resource } from "../api/resource.js";
+import { isScoped } from "../api/session.js";
 import { h } from "../core/dom.js";
 import { count, words } from "../core/format.js";
 import { href, navigate, objectHref, withQuery } from "../core/router.js";
@@ -99,7 +100,7 @@ class Search {
       "aria-controls": "results",
       "aria-activedescendant": results[this.#selected] ? `result-${this.#selected}` : null,
       "data-focus": true,
-      placeholder: "Search agents, containers, configs…",
+      placeholder: isScoped() ? "Search agents, configs, secrets…" : "Search agents, containers, configs…",
       maxlength: 128,
       spellcheck: "false",
       onkeydown: (/** @type {KeyboardEvent} */ event) => this.#onKey(event),

@@ -14,7 +14,14 @@ const OBJECT_PATHS = {
 };
 
 /** @type {Record<string, string>} */
-const LIST_PATHS = { mailbox: "/messages", inbox: "/messages", secret: "/secrets", token: "/tokens", manager: "/topology" };
+const LIST_PATHS = {
+  mailbox: "/messages",
+  inbox: "/messages",
+  secret: "/secrets",
+  token: "/tokens",
+  manager: "/topology",
+  namespace: "/namespaces",
+};
 
 let onChange = () => {};
 

@@ -81,3 +81,11 @@ export function lines(text) {
     .map((line) => line.trim())
     .filter(Boolean);
 }
+
+/**
+ * Returns the items of a list that is separated by commas or spaces.
+ * @param {string} text
+ */
+export function listItems(text) {
+  return text.split(/[\s,]+/).filter(Boolean);
+}

@@ -186,7 +186,7 @@ export function pager(page, size, total) {
  * @typedef {object} Paging
  * @property {string} path One of the API's `/tables/…`.
  * @property {() => import("../core/router.js").Query} [params] Further parameters of the request.
- * @property {() => Child} [filters] Further controls. `selectorInput` needs no `params`.
+ * @property {() => Child} [filters] Further controls. `selectorInput` and `namespaceFilter` need no `params`.
  * @property {string} [placeholder]
  * @property {string} [sort] The default order.
  * @property {number} [every]
@@ -200,14 +200,18 @@ export function pager(page, size, total) {
  */
 export function pagedTable(page, options) {
   const sort = () => page.query.get("sort") ?? options.sort ?? "name";
-  const filters = () => Object.fromEntries(["q", "state", "selector"].map((name) => [name, page.query.get(name)]));
+  const filters = () => Object.fromEntries(["q", "state", "selector", "namespace"].map((name) => [name, page.query.get(name)]));
   const paging = () => ({ sort: sort(), offset: pageOffset(page, PAGE_SIZE) || null, limit: PAGE_SIZE });
   const resource = page.live(() => withQuery(options.path, { ...filters(), ...paging(), ...options.params?.() }), {
     every: options.every,
   });
   const content = (/** @type {{items: Row[], total: number}} */ { items, total }) => {
     const isFiltered = total > 0 || Object.values(filters()).some(Boolean);
-    const clear = h("a.button", { href: hrefWith({ q: null, state: null, selector: null, page: null }) }, "Clear filters");
+    const clear = h(
+      "a.button",
+      { href: hrefWith({ q: null, state: null, selector: null, namespace: null, page: null }) },
+      "Clear filters",
+    );
     return [
       table({
         ...options,

@@ -1,5 +1,6 @@
 // Inline values: ages, links to objects, labels and command lines.
 
+import { covers, isScoped } from "../api/session.js";
 import { commandText } from "../core/command.js";
 import { h, redraw } from "../core/dom.js";
 import { dateTime, duration } from "../core/format.js";
@@ -19,12 +20,24 @@ export function age(time) {
 }
 
 /**
+ * Returns whether the token may open the view of an object.
+ * @param {string} kind
+ * @param {string} name
+ */
+export function canOpen(kind, name) {
+  if (kind === "agent" || kind === "config") return covers(name);
+  return !isScoped() || ["mailbox", "inbox", "secret", "namespace"].includes(kind);
+}
+
+/**
+ * Links to an object, or only names it if the token may not open it.
  * @param {string} kind
  * @param {string | null | undefined} name
  * @param {string} [text]
  */
 export function objectLink(kind, name, text) {
-  return name ? h("a.name", { href: objectHref(kind, name) }, text ?? name) : NONE;
+  if (!name) return NONE;
+  return canOpen(kind, name) ? h("a.name", { href: objectHref(kind, name) }, text ?? name) : h("span.nowrap", text ?? name);
 }
 
 /**

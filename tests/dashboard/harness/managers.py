@@ -172,9 +172,13 @@ class Cluster(dev.Cluster):
             kind = name.partition("-")[0]
             self._spawn(name, kind, self.directory / name / f"{kind}.toml")
 
+    def spare_port(self) -> int:
+        """A port in the cluster's block that nothing uses."""
+        return next(self._spare_ports)
+
     def start_unjoined_runner(self, name: str) -> int:
         """Starts a runner without a token, which a scan of 127.0.0.1/32 finds as a candidate. Returns its port."""
-        port = next(self._spare_ports)
+        port = self.spare_port()
         fingerprint = (self.directory / "bundle/join.token").read_text().strip()[-64:]
         config = self.directory / f"{name}.toml"
         config.write_text(

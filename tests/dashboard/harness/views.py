@@ -10,7 +10,7 @@ def cluster_views() -> list[str]:
     return [
         *("/", "/topology", "/agents", "/deploy", "/stops", "/gateway", "/configs", "/secrets"),
         *_with_tabs("/messages", "traffic", "topics", "dead-letters", "send"),
-        *("/containers", "/engines", "/pools", "/discovery", "/events", "/audit", "/tokens"),
+        *("/containers", "/engines", "/pools", "/discovery", "/events", "/namespaces", "/audit", "/tokens"),
     ]
 
 

@@ -1,5 +1,6 @@
 // Deploys a new agent from a spec.
 
+import { exampleName, session } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { href, navigate, objectHref } from "../../core/router.js";
 import { pageHeader } from "../../ui/layout.js";
@@ -7,10 +8,10 @@ import { reasonText } from "../../ui/text.js";
 import { pretty } from "../content/json.js";
 import { specForm } from "./spec/form.js";
 
-/** @type {Record<string, string>} */
-const EXAMPLES = {
+/** @returns {Record<string, string>} */
+const examples = () => ({
   Service: pretty({
-    name: "clock",
+    name: exampleName("clock"),
     command: "sh",
     args: ["-c", "while sleep 1; do date; done"],
     replicas: 2,
@@ -18,15 +19,22 @@ const EXAMPLES = {
     labels: { team: "demo" },
     resources: { cpu_millis: 100, memory_bytes: 64 * 1024 * 1024 },
   }),
-  Job: pretty({ name: "report", kind: "job", command: "uname", args: ["-a"], restart: "never", timeout_seconds: 600 }),
+  Job: pretty({
+    name: exampleName("report"),
+    kind: "job",
+    command: "uname",
+    args: ["-a"],
+    restart: "never",
+    timeout_seconds: 600,
+  }),
   Image: pretty({
-    name: "files",
+    name: exampleName("files"),
     image: "python:3-slim",
     command: "python3",
     args: ["-m", "http.server", "8080"],
     ports: [8080],
   }),
-};
+});
 
 /** @type {import("./spec/form.js").SpecForm["action"]} */
 function deploy(request, name) {
@@ -36,7 +44,7 @@ function deploy(request, name) {
     command: () => ["agent", "deploy", "-f", `${name}.json`],
     request: () => request,
     done() {
-      draft.text = EXAMPLES.Service;
+      draft.text = examples().Service;
       navigate(objectHref("agent", name));
       return `Deployed ${name}`;
     },
@@ -44,20 +52,22 @@ function deploy(request, name) {
 }
 
 /** The draft survives a visit to another view, for example to look up the name of a secret. */
-const draft = { text: EXAMPLES.Service };
+const draft = { text: "", tokenId: "" };
 
 /** The choice of an example, which is offered until the user has typed something that it would overwrite. */
 function exampleSelect() {
-  const chosen = Object.keys(EXAMPLES).find((name) => EXAMPLES[name] === draft.text);
+  const chosen = Object.keys(examples()).find((name) => examples()[name] === draft.text);
   const onchange = (/** @type {any} */ event) => {
-    draft.text = EXAMPLES[event.target.value];
+    draft.text = examples()[event.target.value];
   };
-  const options = Object.keys(EXAMPLES).map((name) => h("option", { value: name }, `Example: ${name.toLowerCase()}`));
+  const options = Object.keys(examples()).map((name) => h("option", { value: name }, `Example: ${name.toLowerCase()}`));
   return chosen && h("select.input", { "aria-label": "Example", value: chosen, onchange }, options);
 }
 
 /** @type {import("../../core/page.js").View} */
 export default function deployView() {
+  const tokenId = session.identity?.token_id;
+  if (draft.tokenId !== tokenId) Object.assign(draft, { text: examples().Service, tokenId });
   const form = specForm();
   const subtitle = reasonText(
     "Runs a program that is already in a container, or an image. To upload your own code, use `quorate deploy`.",

@@ -1,7 +1,7 @@
 // One agent: its header, its actions and its tabs.
 
 import { path } from "../../api/client.js";
-import { can } from "../../api/session.js";
+import { can, canReadLogs } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
@@ -35,7 +35,7 @@ const TABS = [
   { id: "", label: "Replicas", open: replicasTab },
   { id: "activity", label: "Activity", open: activityTab },
   { id: "gateway", label: "Gateway", open: gatewayTab },
-  { id: "output", label: "Output", open: outputTab, role: "operator" },
+  { id: "output", label: "Output", open: outputTab, role: "operator", isGranted: canReadLogs },
   { id: "terminal", label: "Terminal", open: terminalTab, role: "operator" },
   { id: "events", label: "Events", open: eventsTab },
   { id: "placement", label: "Placement", open: placementTab },

@@ -10,6 +10,7 @@ import { icon } from "../../ui/icons.js";
 import { empty, pageHeader } from "../../ui/layout.js";
 import { pagedTable, selectorInput } from "../../ui/table.js";
 import { age, labelList, objectLink, reasonText } from "../../ui/text.js";
+import { namespaceFilter } from "../namespaces/filter.js";
 import { pause, remove, restart, resume, scale, start, stop } from "./actions.js";
 import { rolloutBadge } from "./rollout.js";
 
@@ -48,7 +49,7 @@ export default function agentsView(page) {
     label: "Agents",
     columns: COLUMNS,
     key: (row) => row.id,
-    filters: () => selectorInput(page),
+    filters: () => [namespaceFilter(page), selectorInput(page)],
     empty: empty({
       icon: "agent",
       title: "No agents yet",

@@ -1,6 +1,7 @@
 // Why each container can or cannot take the agent.
 
 import { path, withQuery } from "../../api/client.js";
+import { isScoped } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { words } from "../../core/format.js";
 import { badge } from "../../ui/badge.js";
@@ -51,8 +52,12 @@ export function placementTab(page, name) {
   const none = empty({
     icon: "container",
     title: "No containers yet",
-    text: "Agents run in containers. Create a join token, and start a runner with it:",
-    command: ["cluster", "join-token", "create"],
+    ...(isScoped()
+      ? { text: "Ask an admin for a container that this namespace may use." }
+      : {
+          text: "Agents run in containers. Create a join token, and start a runner with it:",
+          command: ["cluster", "join-token", "create"],
+        }),
   });
   const content = (/** @type {{items: Verdict[]}} */ { items }) => [
     table({ label: "Placement", columns: COLUMNS, rows: items, key: (row) => row.container, empty: none }),

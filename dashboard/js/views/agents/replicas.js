@@ -1,7 +1,7 @@
 // An agent's figures, its rollout and its replicas.
 
 import { path } from "../../api/client.js";
-import { can } from "../../api/session.js";
+import { canReadLogs } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { bytes, cores, count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
@@ -74,7 +74,7 @@ export function replicasTab(page, name) {
       title: "Replica",
       sort: "name",
       cell: ({ ordinal }) =>
-        h(can("operator") ? "a.name" : "span", { href: can("operator") && output(ordinal) }, `${name}/${ordinal}`),
+        h(canReadLogs() ? "a.name" : "span", { href: canReadLogs() && output(ordinal) }, `${name}/${ordinal}`),
     },
     {
       title: "State",

@@ -6,7 +6,8 @@ import { empty } from "../../ui/layout.js";
 
 /**
  * @template Open
- * @typedef {{id: string, label: string, open: Open, role?: string}} TabEntry
+ * @typedef {{id: string, label: string, open: Open, role?: string, isGranted?: () => boolean}} TabEntry
+ *   `isGranted` opens the tab to a token that lacks the role.
  */
 
 /**
@@ -17,7 +18,7 @@ import { empty } from "../../ui/layout.js";
  * @param {string} [id]
  */
 export function chooseTab(entries, base, id = "") {
-  const allowed = entries.filter(({ role = "viewer" }) => can(role));
+  const allowed = entries.filter(({ role = "viewer", isGranted }) => can(role) || isGranted?.());
   const links = allowed.map((tab) => ({
     label: tab.label,
     href: href(tab.id ? `${base}/${tab.id}` : base),

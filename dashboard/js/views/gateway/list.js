@@ -8,6 +8,7 @@ import { actionButton } from "../../ui/action.js";
 import { card, empty, notice, pageHeader } from "../../ui/layout.js";
 import { reasonText } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
+import { inNamespace, namespaceToolbar } from "../namespaces/filter.js";
 import { createCallerToken } from "../settings/token-actions.js";
 import { accessText, latencyText, protocolText, urlText } from "./cells.js";
 
@@ -27,7 +28,7 @@ const COLUMNS = [
 /** @type {import("../../core/page.js").View} */
 export default function gatewayView(page) {
   const gateway = page.live(() => "/gateway", { events: false });
-  const agents = cursorTable(page, { path: () => "/gateway/agents" });
+  const agents = cursorTable(page, { path: () => inNamespace(page, "/gateway/agents") });
   const none = empty({
     icon: "gateway",
     title: "No exposed agents",
@@ -42,6 +43,10 @@ export default function gatewayView(page) {
     }),
     gateway.data?.listeners.length === 0 &&
       notice("warn", reasonText("No manager has a gateway. Set `gateway.listen` in their configuration.")),
-    card({ flush: true }, agents({ label: "Exposed agents", columns: COLUMNS, key: (row) => row.name, empty: none })),
+    card(
+      { flush: true },
+      namespaceToolbar(page),
+      agents({ label: "Exposed agents", columns: COLUMNS, key: (row) => row.name, empty: none }),
+    ),
   ];
 }

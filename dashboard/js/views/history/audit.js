@@ -13,7 +13,7 @@ import { exportAction } from "./export.js";
 import { exactFilter, filtersOf, nothingMatches } from "./filters.js";
 
 /**
- * @typedef {{revision: number, at: number, operation: string} &
+ * @typedef {{revision: number, at: number, operation: string, identity?: {name: string} | null} &
  *   Record<"token_name" | "role" | "container_name" | "from" | "object" | "name", string | null>} AuditRecord
  */
 
@@ -26,10 +26,18 @@ function filterLink(filter, value) {
   return value ? h("a.name", { href: hrefWith({ [filter]: value, page: null }) }, value) : NONE;
 }
 
+/**
+ * The token or the runner, after the person or job that signed in.
+ * @param {AuditRecord} record
+ */
+function author({ identity, token_name: token, container_name: container }) {
+  return [identity && h("div", identity.name), filterLink("token", token ?? container)];
+}
+
 /** @type {import("../../ui/table.js").Column<AuditRecord>[]} */
 const COLUMNS = [
   { title: "Time", cell: (row) => age(row.at) },
-  { title: "By", cell: (row) => filterLink("token", row.token_name ?? row.container_name) },
+  { title: "By", cell: author },
   { title: "Role", optional: true, cell: (row) => row.role ?? (row.container_name ? "runner" : NONE) },
   { title: "Operation", cell: (row) => filterLink("operation", row.operation) },
   { title: "Object", wide: true, cell: (row) => row.name ?? row.object ?? NONE },
@@ -43,7 +51,19 @@ function exportRecords(filters) {
   return exportAction({
     name: "audit",
     noun: "audit record",
-    columns: ["revision", "at", "token", "token_name", "role", "container_name", "from", "operation", "object", "name"],
+    columns: [
+      "revision",
+      "at",
+      "token",
+      "token_name",
+      "role",
+      "container_name",
+      "from",
+      "operation",
+      "object",
+      "name",
+      "identity",
+    ],
     command: ["cluster", "audit", option("--by", token), option("--object", object), option("--operation", operation)],
     apiPath: q && withQuery("/audit", filters),
     async read(position, limit) {

@@ -1,6 +1,7 @@
 // A live table of events, newest first.
 
 import { withQuery } from "../../api/client.js";
+import { isScoped } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { href } from "../../core/router.js";
 import { badge } from "../../ui/badge.js";
@@ -12,7 +13,7 @@ import { age, objectLink, reasonText } from "../../ui/text.js";
 
 /** @param {Event} event */
 function subject({ kind, name, object }) {
-  if (kind === "cluster") return h("a.name", { href: href("/stops") }, object);
+  if (kind === "cluster" && !isScoped()) return h("a.name", { href: href("/stops") }, object);
   return [h("span.muted.optional", `${kind} `), objectLink(kind, name ?? kind)];
 }
 

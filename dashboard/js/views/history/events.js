@@ -1,11 +1,13 @@
 // The cluster's events, with filters and export.
 
 import { get, withQuery } from "../../api/client.js";
+import { isScoped } from "../../api/session.js";
 import { option } from "../../core/command.js";
 import { actionButton } from "../../ui/action.js";
 import { card, empty, loaded, pageHeader } from "../../ui/layout.js";
 import { filterInput, filterSelect, toolbar } from "../../ui/table.js";
 import { cursorPager } from "../content/cursor-table.js";
+import { namespaceFilter } from "../namespaces/filter.js";
 import { eventTable } from "./event-list.js";
 import { exportAction } from "./export.js";
 import { exactFilter, filtersOf, nothingMatches } from "./filters.js";
@@ -17,10 +19,13 @@ const PAGE_SIZE = 50;
 const KINDS = [
   ["", "All objects"],
   ["agent", "Agents"],
+  ["mailbox", "Mailboxes"],
+];
+
+const CLUSTER_KINDS = [
   ["container", "Containers"],
   ["engine", "Engines"],
   ["pool", "Pools"],
-  ["mailbox", "Mailboxes"],
   ["breaker", "Circuit breaker"],
   ["cluster", "Emergency stops"],
 ];
@@ -60,13 +65,13 @@ function olderPage(items, limit) {
 
 /** @param {Filters} filters */
 function exportEvents(filters) {
-  const { kind, object, event, q } = filters;
+  const { kind, object, event, q, namespace } = filters;
   return exportAction({
     name: "events",
     noun: "event",
     columns: ["id", "at", "kind", "name", "object", "event", "reason"],
     command: ["events", option("--kind", kind), option("--object", object)],
-    apiPath: (event || q) && withQuery("/events", { ...filters, newest: true }),
+    apiPath: (event || q || namespace) && withQuery("/events", { ...filters, newest: true }),
     async read(before, limit) {
       const { items } = await get(newest(filters, before, limit));
       return { rows: items.toReversed(), next: olderPage(items, limit) };
@@ -76,7 +81,7 @@ function exportEvents(filters) {
 
 /** @type {import("../../core/page.js").View} */
 export default function eventsView(page) {
-  const filters = () => filtersOf(page, ["q", "kind", "event", "object"]);
+  const filters = () => filtersOf(page, ["q", "kind", "event", "object", "namespace"]);
   const events = page.live(() => newest(filters(), page.query.get("page"), PAGE_SIZE));
   const pager = cursorPager(page, "page");
   const none = () =>
@@ -99,7 +104,8 @@ export default function eventsView(page) {
       toolbar(
         filterInput(page, "q", "Name or reason"),
         exactFilter(page, "object", "Exact name or ID", "label"),
-        filterSelect(page, "kind", "Kind of object", KINDS),
+        namespaceFilter(page),
+        filterSelect(page, "kind", "Kind of object", isScoped() ? KINDS : [...KINDS, ...CLUSTER_KINDS]),
         filterSelect(page, "event", "Type of event", TYPES),
       ),
       loaded(events, ({ items }) => [eventTable(items, { hasSubject: true, empty: none() }), pager(olderPage(items, PAGE_SIZE))]),

@@ -1,6 +1,7 @@
 // Messages that could not be delivered.
 
 import { path, withQuery } from "../../api/client.js";
+import { isScoped } from "../../api/session.js";
 import { option } from "../../core/command.js";
 import { h } from "../../core/dom.js";
 import { count, dateTime, plural } from "../../core/format.js";
@@ -13,6 +14,7 @@ import { age, iconButton, reasonText } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
 import { getExact } from "../content/json.js";
 import { exactFilter, nothingMatches } from "../history/filters.js";
+import { inNamespace, namespaceFilter } from "../namespaces/filter.js";
 import { addressView, messageView, payloadSummary } from "./message.js";
 
 /** @typedef {import("../../core/page.js").Page} Page */
@@ -41,11 +43,12 @@ const VERBS = {
 function change(page, verb, number) {
   const { past, label, ...text } = VERBS[verb];
   const name = page.query.get("name") || undefined;
+  const scope = isScoped() ? "in your namespaces" : "in the cluster";
   const isAll = number === undefined;
   return {
     ...text,
     label: isAll ? `${label} all` : label,
-    title: isAll ? `${label} all dead letters${name ? ` of ${name}` : " in the cluster"}` : `${label} dead letter ${number}`,
+    title: isAll ? `${label} all dead letters ${name ? `of ${name}` : scope}` : `${label} dead letter ${number}`,
     command: () => ["hub", "dead-letters", verb, isAll ? ["--all", option("--name", name)] : number],
     request: () => ({
       method: "POST",
@@ -119,7 +122,7 @@ function columns(page) {
 /** @type {import("./index.js").Tab} */
 export function deadLettersTab(page) {
   const list = cursorTable(page, {
-    path: () => withQuery("/hub/dead-letters", { name: page.query.get("name") }),
+    path: () => inNamespace(page, withQuery("/hub/dead-letters", { name: page.query.get("name") })),
     read: getExact,
   });
   const chosen = () => page.query.get("number");
@@ -135,15 +138,18 @@ export function deadLettersTab(page) {
     text: "A message that expires, is rejected or uses up its attempts is kept here for 14 days, so that you can resend it.",
   });
   return (stats) => {
-    const isFiltered = Boolean(page.query.get("name"));
-    const bulk = Boolean(stats?.dead_letters) && [actionButton(change(page, "resend")), actionButton(change(page, "purge"))];
+    const [name, namespace] = [page.query.get("name"), page.query.get("namespace")];
+    const isFiltered = Boolean(name || namespace);
+    // These actions select by name only, so they would also change the letters that the namespace filter hides.
+    const bulk = Boolean(stats?.dead_letters) &&
+      !namespace && [actionButton(change(page, "resend")), actionButton(change(page, "purge"))];
     const close = iconButton("close", "Close details", { onclick: () => page.setQuery({ number: null }) });
     return h(
       "div",
       { class: chosen() && "halves details-first" },
       card(
         { flush: true },
-        toolbar(exactFilter(page, "name", "Agent or inbox name", "search"), h("span.spacer"), bulk),
+        toolbar(exactFilter(page, "name", "Agent or inbox name", "search"), namespaceFilter(page), h("span.spacer"), bulk),
         list({
           label: "Dead letters",
           columns: columns(page),

@@ -3,7 +3,7 @@
 // The names are HTML and only the lines are SVG, so the picture stretches to any width without scaling its text.
 
 import { h } from "../../core/dom.js";
-import { decimal } from "../../core/format.js";
+import { decimal, words } from "../../core/format.js";
 import { icon } from "../../ui/icons.js";
 
 /** @typedef {{kind: string, name: string | null}} Party */
@@ -29,7 +29,8 @@ const NAMELESS = { cluster: "Cluster events", all: "All agents", reply: "Replies
 
 /** @param {Party} party */
 export function partyName({ kind, name }) {
-  if (name === null) return NAMELESS[kind] ?? kind;
+  // The API withholds the names that the token does not cover.
+  if (name === null) return NAMELESS[kind] ?? `${words(kind)} outside your namespaces`;
   return kind === "agent" ? name : `${kind}:${name}`;
 }
 
@@ -88,7 +89,7 @@ export function flowDiagram() {
     const lines = pairs.map((pair) => {
       const [start, end] = [senders.get(partyName(pair.from))?.y, receivers.get(partyName(pair.to))?.y];
       return h("path", {
-        key: nameOf(pair),
+        key: pairs.indexOf(pair),
         d: `M0 ${start}C50 ${start} 50 ${end} 100 ${end}`,
         "stroke-width": 1.5 + (MAX_STROKE - 1.5) * (pair.messages / most),
         class: pointed && (partyName(pair[pointed.end]) === pointed.id ? "lit" : "dim"),

@@ -9,6 +9,7 @@ import { badge } from "../../ui/badge.js";
 import { empty, stat } from "../../ui/layout.js";
 import { pagedTable } from "../../ui/table.js";
 import { NONE } from "../../ui/text.js";
+import { namespaceFilter } from "../namespaces/filter.js";
 import { addressView } from "./message.js";
 
 /**
@@ -83,6 +84,7 @@ export function mailboxesTab(page) {
     columns: COLUMNS,
     key: (row) => row.address,
     placeholder: "Filter by address",
+    filters: () => namespaceFilter(page),
     sort: "state",
     every: 2000,
     empty: empty({

@@ -1,6 +1,6 @@
 // The subscribed topics, and a live view of the messages on one.
 
-import { can } from "../../api/session.js";
+import { can, covers } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { clock, count, plural } from "../../core/format.js";
 import { hrefWith } from "../../core/router.js";
@@ -11,6 +11,7 @@ import { table } from "../../ui/table.js";
 import { commandLine, reasonText } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
 import { streamBadge } from "../content/stream-status.js";
+import { inNamespace, namespaceToolbar } from "../namespaces/filter.js";
 import { addressView, messageView, payloadSummary } from "./message.js";
 import { MAX_MESSAGES, messageOf, TopicWatch } from "./watch.js";
 
@@ -133,7 +134,7 @@ const TOPIC_COLUMNS = [
   {
     title: "Pattern",
     cell: ({ pattern }) =>
-      can("operator") ? h("a.name.mono", { href: hrefWith({ topic: pattern }) }, pattern) : h("code", pattern),
+      can("operator") && covers(pattern) ? h("a.name.mono", { href: hrefWith({ topic: pattern }) }, pattern) : h("code", pattern),
   },
   { title: "Subscribers", wide: true, cell: subscribers },
 ];
@@ -141,7 +142,7 @@ const TOPIC_COLUMNS = [
 /** @type {import("./index.js").Tab} */
 export function topicsTab(page) {
   const live = watchCard(page);
-  const list = cursorTable(page, { path: () => "/hub/topics" });
+  const list = cursorTable(page, { path: () => inNamespace(page, "/hub/topics") });
   const none = empty({
     icon: "inbox",
     title: "No subscriptions yet",
@@ -152,6 +153,7 @@ export function topicsTab(page) {
     can("operator") && live(),
     card(
       { title: "Subscriptions", flush: true },
+      namespaceToolbar(page),
       list({ label: "Subscriptions", columns: TOPIC_COLUMNS, key: (row) => row.pattern, empty: none }),
     ),
   ];

@@ -1,7 +1,7 @@
 // Who sends to whom, over the last minutes.
 
 import { withQuery } from "../../api/client.js";
-import { can } from "../../api/session.js";
+import { can, covers } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { bytes, count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
@@ -24,8 +24,8 @@ const WINDOWS = [
 
 /** @param {import("./flow.js").Party} party */
 function partyView(party) {
-  if (party.kind === "agent") return objectLink("agent", party.name);
-  const isWatchable = party.kind === "topic" && can("operator");
+  if (party.kind === "agent" && party.name) return objectLink("agent", party.name);
+  const isWatchable = party.kind === "topic" && can("operator") && covers(party.name ?? "");
   return isWatchable
     ? h("a.name", { href: href("/messages/topics", { topic: party.name }) }, partyName(party))
     : partyName(party);
@@ -38,7 +38,8 @@ function pairTable(pairs) {
   return table({
     label: "Traffic",
     rows: pairs,
-    key: ({ from, to }) => `${partyName(from)} ${partyName(to)}`,
+    // Several pairs can have the same ends if their names are withheld.
+    key: (row) => pairs.indexOf(row),
     columns: [
       { title: "From", cell: (row) => partyView(row.from) },
       { title: "To", cell: (row) => partyView(row.to) },

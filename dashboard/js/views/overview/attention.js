@@ -2,7 +2,7 @@
 
 import { connectionState } from "../../api/connection.js";
 import { Resource } from "../../api/resource.js";
-import { can } from "../../api/session.js";
+import { can, isScoped } from "../../api/session.js";
 import { cluster } from "../../app/cluster.js";
 import { h } from "../../core/dom.js";
 import { count, words } from "../../core/format.js";
@@ -72,6 +72,7 @@ const LIFT_BREAKER = {
 /** @param {Problem} item */
 function listOf({ problem, kind }) {
   if (problem === "dead_letters" && !can("operator")) return href("/messages");
+  if (problem === "emergency_stop" && isScoped()) return href("/agents", { state: "paused" });
   if (problem in LISTS) return href(LISTS[problem]);
   if (kind === "manager") return href("/topology");
   if (kind === "breaker") return href("/containers", { state: "suspect" });
@@ -125,10 +126,10 @@ function managerProblems(checks) {
 /** @param {import("../../core/page.js").Page} page */
 export function attention(page) {
   // The checks take seconds without a quorum, so the page does not wait for them.
-  const health = new Resource(() => "/cluster/health", page.signal, { every: 30_000, events: false });
+  const health = new Resource(() => (isScoped() ? null : "/cluster/health"), page.signal, { every: 30_000, events: false });
   health.sync();
   return (/** @type {Attention} */ { total, problems, items }) => {
-    const ofManagers = managerProblems(health.data?.checks ?? []);
+    const ofManagers = isScoped() ? [] : managerProblems(health.data?.checks ?? []);
     const rank = (/** @type {Problem} */ item) => Object.keys(TONES).indexOf(item.severity);
     const all = [...ofManagers, ...items].sort((a, b) => rank(a) - rank(b));
     if (!all.length) return connectionState() === "live" && notice("ok", "Nothing needs attention.");

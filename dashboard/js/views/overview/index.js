@@ -1,5 +1,6 @@
 // The overview: problems first, then the state of the cluster and its recent activity.
 
+import { isScoped } from "../../api/session.js";
 import { cluster } from "../../app/cluster.js";
 import { h } from "../../core/dom.js";
 import { bytes, cores, count, percent, plural, words } from "../../core/format.js";
@@ -9,11 +10,14 @@ import { icon } from "../../ui/icons.js";
 import { card, empty, loaded, pageHeader } from "../../ui/layout.js";
 import { meter, presentStates, stateBar } from "../../ui/meter.js";
 import { eventList } from "../history/event-list.js";
+import { namespaceTable } from "../namespaces/list.js";
 import { activityCharts } from "./activity.js";
 import { attention } from "./attention.js";
 import { backupsCard } from "./backups.js";
 import { gatewayCharts } from "./gateway.js";
 import { managersCard, quorumFigure } from "./managers.js";
+
+/** @typedef {import("../../core/dom.js").Child} Child */
 
 /**
  * @param {string} label
@@ -82,45 +86,62 @@ function workInProgress({ rollouts, migrations, drains, rebalancing }) {
 /** @param {any} summary */
 function firstStep({ containers, agents }) {
   if (agents.total) return null;
-  const step = containers.total
-    ? { icon: "agent", title: "Deploy your first agent", text: "Run this in the directory of a project.", command: ["deploy"] }
-    : {
-        icon: "container",
-        title: "Add a container",
-        text: "Agents run in containers. Create a join token, and start a runner with it.",
-        command: ["cluster", "join-token", "create"],
-      };
+  const step =
+    containers.total || isScoped()
+      ? { icon: "agent", title: "Deploy your first agent", text: "Run this in the directory of a project.", command: ["deploy"] }
+      : {
+          icon: "container",
+          title: "Add a container",
+          text: "Agents run in containers. Create a join token, and start a runner with it.",
+          command: ["cluster", "join-token", "create"],
+        };
   return card({ flush: true }, empty(step));
+}
+
+/** @param {any} summary */
+function agentsFigure({ agents, replicas }) {
+  return statesFigure("Agents", "/agents", agents, `with ${plural(replicas.total, "replica")}`);
+}
+
+/** @typedef {(page: import("../../core/page.js").Page) => (summary: any, calls: Child) => Child} Panels */
+
+/** @type {Panels} */
+function clusterPanels(page) {
+  const charts = activityCharts(page);
+  return (summary, calls) => {
+    const status = cluster.status?.data;
+    const containers = statesFigure("Containers", "/containers", summary.containers);
+    return [
+      h("div.figures", quorumFigure(status), containers, agentsFigure(summary), capacityFigure(summary)),
+      calls,
+      charts(),
+      status && managersCard(status),
+      status && backupsCard(status),
+    ];
+  };
+}
+
+/** @type {Panels} */
+function namespacePanels(page) {
+  const namespaces = namespaceTable(page);
+  return (summary, calls) => [agentsFigure(summary), card({ title: "Usage and quotas", flush: true }, namespaces()), calls];
 }
 
 /** @type {import("../../core/page.js").View} */
 export default function overview(page) {
   const summary = page.live(() => "/cluster/summary?per_problem=3");
   const problems = attention(page);
-  const charts = activityCharts(page);
+  const ofScope = isScoped() ? namespacePanels(page) : clusterPanels(page);
   const calls = gatewayCharts(page);
   const events = eventList(page, { limit: 8 });
-  return () => {
-    const status = cluster.status?.data;
-    return [
-      pageHeader({ title: "Overview" }),
-      loaded(summary, (data) => [
-        problems(data.attention),
-        workInProgress(data),
-        firstStep(data),
-        h(
-          "div.figures",
-          quorumFigure(status),
-          statesFigure("Containers", "/containers", data.containers),
-          statesFigure("Agents", "/agents", data.agents, `with ${plural(data.replicas.total, "replica")}`),
-          capacityFigure(data),
-        ),
-        calls(),
-        charts(),
-        status && managersCard(status),
-        status && backupsCard(status),
-        card({ title: "Recent events", flush: true, actions: h("a", { href: href("/events") }, "All events") }, events()),
-      ]),
-    ];
-  };
+  return () => [
+    pageHeader({ title: "Overview" }),
+    loaded(summary, (data) => [
+      problems(data.attention),
+      workInProgress(data),
+      firstStep(data),
+      ofScope(data, calls()),
+      card({ title: "Recent events", flush: true, actions: h("a", { href: href("/events") }, "All events") }, events()),
+    ]),
+  ];
 }

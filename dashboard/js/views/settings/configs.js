@@ -1,12 +1,13 @@
 // The list of configs. Viewers see everything but the values.
 
-import { can } from "../../api/session.js";
+import { can, exampleName } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { bytes } from "../../core/format.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
 import { card, empty, pageHeader } from "../../ui/layout.js";
 import { age, objectLink } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
+import { inNamespace, namespaceToolbar } from "../namespaces/filter.js";
 import { createConfig, deleteConfig } from "./config-actions.js";
 
 /** @type {import("../../ui/table.js").Column<{name: string, version: number, content_type: string, size: number, updated_at: number}>[]} */
@@ -21,12 +22,12 @@ const COLUMNS = [
 
 /** @type {import("../../core/page.js").View} */
 export default function configsView(page) {
-  const list = cursorTable(page, { path: () => "/configs" });
+  const list = cursorTable(page, { path: () => inNamespace(page, "/configs") });
   const none = empty({
     icon: "config",
     title: "No configs yet",
     text: "Create one, and name it under configs in an agent's spec.",
-    command: ["config", "put", "settings", "settings.json"],
+    command: ["config", "put", exampleName("settings"), "settings.json"],
   });
   return () => [
     pageHeader({
@@ -34,6 +35,10 @@ export default function configsView(page) {
       subtitle: "Values of up to 256 KiB, which agents receive as files or environment variables.",
       actions: actionButton(createConfig, { primary: true }),
     }),
-    card({ flush: true }, list({ label: "Configs", columns: COLUMNS, key: (row) => row.name, empty: none })),
+    card(
+      { flush: true },
+      namespaceToolbar(page),
+      list({ label: "Configs", columns: COLUMNS, key: (row) => row.name, empty: none }),
+    ),
   ];
 }

@@ -1,12 +1,14 @@
 // The names of secrets. No API call returns a value, and a typed value appears neither on screen nor in the command line.
 
 import { path } from "../../api/client.js";
+import { exampleName } from "../../api/session.js";
 import { h } from "../../core/dom.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
 import { card, empty, pageHeader } from "../../ui/layout.js";
 import { age, objectLink } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
 import { fileField, withinLimit } from "../content/files.js";
+import { inNamespace, namespaceToolbar } from "../namespaces/filter.js";
 
 /** @typedef {import("../../ui/action.js").Action} Action */
 /** @typedef {{name: string, version: number, updated_at: number, agents: string[]}} Secret */
@@ -26,7 +28,7 @@ function put(secret) {
       : { label: "New secret", icon: "plus", submit: "Create" }),
     description: "The value is encrypted, and sent only to the agents that use it. It cannot be read back.",
     fields: [
-      { name: "name", label: "Name", required: true, placeholder: "api-key", when: () => !secret },
+      { name: "name", label: "Name", required: true, placeholder: exampleName("api-key"), when: () => !secret },
       // A password field would drop the line breaks of a pasted key. The CSS masks this one.
       { name: "secret", label: "Value", type: "textarea", rows: 3, required: true, when: ({ file }) => !file },
     ],
@@ -84,12 +86,12 @@ const COLUMNS = [
 
 /** @type {import("../../core/page.js").View} */
 export default function secretsView(page) {
-  const list = cursorTable(page, { path: () => "/secrets" });
+  const list = cursorTable(page, { path: () => inNamespace(page, "/secrets") });
   const none = empty({
     icon: "secret",
     title: "No secrets yet",
     text: "Create one, and name it under secrets in an agent's spec.",
-    command: ["secret", "put", "api-key", "key.txt"],
+    command: ["secret", "put", exampleName("api-key"), "key.txt"],
   });
   return () => [
     pageHeader({
@@ -97,6 +99,10 @@ export default function secretsView(page) {
       subtitle: "Encrypted values of up to 64 KiB. Only the agents that use a secret can read it.",
       actions: actionButton(put(), { primary: true }),
     }),
-    card({ flush: true }, list({ label: "Secrets", columns: COLUMNS, key: (row) => row.name, empty: none })),
+    card(
+      { flush: true },
+      namespaceToolbar(page),
+      list({ label: "Secrets", columns: COLUMNS, key: (row) => row.name, empty: none }),
+    ),
   ];
 }

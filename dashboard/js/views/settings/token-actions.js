@@ -2,8 +2,10 @@
 
 import { path } from "../../api/client.js";
 import { session } from "../../api/session.js";
+import { knownNamespaces } from "../../app/cluster.js";
 import { option } from "../../core/command.js";
 import { h } from "../../core/dom.js";
+import { listItems } from "../../ui/form.js";
 import { notice } from "../../ui/layout.js";
 import { copyButton } from "../../ui/text.js";
 
@@ -40,6 +42,12 @@ function shownOnce({ token }) {
   ];
 }
 
+/** @param {Values} values */
+const namespacesOf = ({ role, namespaces }) => (role === "admin" ? [] : listItems(namespaces));
+
+/** @param {Values} values */
+const grantsLogs = ({ role, logs }) => role === "viewer" && Boolean(logs);
+
 /** @type {Action} */
 export const createToken = {
   label: "New API token",
@@ -58,26 +66,35 @@ export const createToken = {
         ["admin", "Admin: also changes managers and tokens"],
       ],
     },
+    {
+      name: "namespaces",
+      label: "Namespaces",
+      placeholder: "The whole cluster",
+      help: "Limits the token to these namespaces. Separate them with commas.",
+      when: ({ role }) => role !== "admin" && knownNamespaces().length > 0,
+    },
+    { name: "logs", label: "Let it read the logs of agents", type: "checkbox", when: ({ role }) => role === "viewer" },
     expiryField("30d"),
   ],
-  command: ({ name, role, expires }) => [
-    "token",
-    "create",
-    name || "NAME",
-    "--role",
-    role,
-    expires !== "never" && ["--expires", expires],
+  command: (values) => [
+    ["token", "create", values.name || "NAME", "--role", values.role],
+    [namespacesOf(values).map((name) => option("--namespace", name)), grantsLogs(values) && "--logs"],
+    values.expires !== "never" && ["--expires", values.expires],
   ],
-  request: ({ name, role, expires }) => ({
+  request: (values) => ({
     method: "POST",
     path: "/tokens",
-    body: { name, role, expires_in_seconds: LIFETIMES[expires].seconds },
+    body: {
+      name: values.name,
+      role: values.role,
+      expires_in_seconds: LIFETIMES[values.expires].seconds,
+      // Older managers reject these fields.
+      ...(namespacesOf(values).length ? { namespaces: namespacesOf(values) } : {}),
+      ...(grantsLogs(values) ? { logs: true } : {}),
+    },
   }),
   result: shownOnce,
 };
-
-/** @param {string} text */
-const patternsIn = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 /** @type {Action} */
 export const createCallerToken = {
@@ -94,13 +111,13 @@ export const createCallerToken = {
     "token",
     "create",
     name || "NAME",
-    option("--agent", patternsIn(agents).join(",") || "PATTERN"),
+    option("--agent", listItems(agents).join(",") || "PATTERN"),
     expires !== "never" && ["--expires", expires],
   ],
   request: ({ name, agents, expires }) => ({
     method: "POST",
     path: "/gateway/tokens",
-    body: { name, agents: patternsIn(agents), expires_in_seconds: LIFETIMES[expires].seconds },
+    body: { name, agents: listItems(agents), expires_in_seconds: LIFETIMES[expires].seconds },
   }),
   result: shownOnce,
 };
@@ -110,7 +127,7 @@ export const createCallerToken = {
  * @returns {string[]}
  */
 function labelPairs({ role, labels }) {
-  return role === "runner" ? labels.split(/[\s,]+/).filter(Boolean) : [];
+  return role === "runner" ? listItems(labels) : [];
 }
 
 /** @param {Values} values */

@@ -11,6 +11,9 @@ import { cursorTable } from "../content/cursor-table.js";
 import { createJoinToken, createToken, revokeJoinToken, revokeToken } from "./token-actions.js";
 
 /** @typedef {{id: string, role: string, expires_at: number | null}} Token */
+/** @typedef {{role: string, namespaces?: string[], logs?: boolean, agents?: string[]}} Access */
+/** @typedef {Token & Access & {name: string, scope?: {agents: string[]}, identity?: {name: string} | null}} ApiToken */
+/** @typedef {{name: string, spec: Access & {issuer: string, audience: string, claims: Record<string, string[]>}}} SsoRule */
 
 /** @param {Token} token */
 function expiry({ expires_at: time }) {
@@ -18,10 +21,25 @@ function expiry({ expires_at: time }) {
   return time < Date.now() ? badge("expired") : age(time);
 }
 
-/** @type {import("../../ui/table.js").Column<Token & {name: string, scope?: {agents: string[]}}>[]} */
+/** @param {Access} access */
+function accessText({ role, namespaces = [], logs, agents = [] }) {
+  if (agents.length) return `Caller of ${agents.join(", ")}`;
+  return `${words(role)}${logs ? " with logs" : ""}${namespaces.length ? ` in ${namespaces.join(", ")}` : ""}`;
+}
+
+/** @param {ApiToken} token */
+function holder({ id, name, identity }) {
+  return [
+    h("strong", name),
+    id === session.identity?.token_id && [" ", h("span.tag", "you")],
+    identity && h("div.muted", identity.name),
+  ];
+}
+
+/** @type {import("../../ui/table.js").Column<ApiToken>[]} */
 const TOKEN_COLUMNS = [
-  { title: "Name", cell: (row) => [h("strong", row.name), row.id === session.identity?.token_id && [" ", h("span.tag", "you")]] },
-  { title: "Role", cell: (row) => (row.scope ? `Caller of ${row.scope.agents.join(", ")}` : words(row.role)) },
+  { title: "Name", cell: holder },
+  { title: "Role", cell: (row) => accessText({ ...row, ...row.scope }) },
   { title: "ID", wide: true, optional: true, cell: (row) => h("code", row.id) },
   { title: "Expires", cell: expiry },
   { title: "", cell: (row) => actionButton(revokeToken(row), { small: true }) },
@@ -42,10 +60,31 @@ const JOIN_COLUMNS = [
   { title: "", cell: (row) => actionButton(revokeJoinToken(row), { small: true }) },
 ];
 
+/** @param {SsoRule} rule */
+function conditions({ spec }) {
+  return labelList(Object.fromEntries(Object.entries(spec.claims).map(([claim, values]) => [claim, values.join(" or ")])));
+}
+
+/** @type {import("../../ui/table.js").Column<SsoRule>[]} */
+const RULE_COLUMNS = [
+  { title: "Name", cell: (row) => h("strong", row.name) },
+  { title: "Issuer", wide: true, optional: true, cell: (row) => h("code", row.spec.issuer) },
+  { title: "Audience", optional: true, cell: (row) => row.spec.audience },
+  { title: "Claims", optional: true, cell: conditions },
+  { title: "Role", cell: (row) => accessText(row.spec) },
+];
+
 /** @type {import("../../core/page.js").View} */
 export default function tokensView(page) {
   const tokens = cursorTable(page, { path: () => "/tokens" });
   const joinTokens = cursorTable(page, { path: () => "/cluster/join-tokens", parameter: "join-page" });
+  const rules = cursorTable(page, { path: () => "/sso/rules", parameter: "rule-page" });
+  const noRules = empty({
+    icon: "token",
+    title: "No rules for single sign-on",
+    text: "A rule lets people and CI jobs sign in through your OpenID Connect issuer.",
+    command: ["sso", "add", "--help"],
+  });
   const key = (/** @type {Token} */ row) => row.id;
   const none = empty({
     icon: "token",
@@ -65,6 +104,10 @@ export default function tokensView(page) {
     card(
       { title: "Join tokens", actions: actionButton(createJoinToken, { small: true }), flush: true },
       joinTokens({ label: "Join tokens", columns: JOIN_COLUMNS, key, empty: none }),
+    ),
+    card(
+      { title: "Single sign-on", flush: true },
+      rules({ label: "Rules for single sign-on", columns: RULE_COLUMNS, key: (row) => row.name, empty: noRules }),
     ),
   ];
 }
