@@ -51,6 +51,8 @@ pub struct Global {
     /// Which cluster, and as whom.
     #[command(flatten)]
     pub connect: Connect,
+    #[command(flatten)]
+    namespace: args::prefix::NamespaceArgs,
     /// Timeout for each request to the managers; commands that wait or follow can run for longer
     #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = connection::timeouts::timeout, help_heading = "Cluster")]
     timeout: Duration,
@@ -152,7 +154,7 @@ pub enum CliCommand {
     Login(access::login::LoginArgs),
     /// Manage contexts: the clusters that you have logged in to
     #[command(subcommand, visible_alias = "contexts")]
-    Context(access::login::ContextCommand),
+    Context(access::context::ContextCommand),
     /// Print a shell script that completes commands, flags and object names
     Completion(args::completion::CompletionArgs),
     /// Write a man page for each command
@@ -262,7 +264,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         global.output.clone()
     };
     let output = Output::new(format).headers(!global.no_headers);
-    let noun = match noun {
+    let mut noun = match noun {
         CliCommand::Completion(asked) => return args::completion::run(&asked, command).await,
         CliCommand::Cluster(cluster::commands::ClusterCommand::Init(asked)) => {
             return cluster::commands::init(&asked, &output);
@@ -275,7 +277,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         CliCommand::Init(asked) => return deploy::init::run(asked, &output),
         CliCommand::AgentApi => return output::print(include_bytes!("../../docs/local-api.md")),
         CliCommand::Login(asked) => return access::login::login(&global, asked, &output).await,
-        CliCommand::Context(verb) => return access::login::run(verb, &output).await,
+        CliCommand::Context(verb) => return access::context::run(&global, verb, &output).await,
         CliCommand::Man(asked) => return args::help::manual(&asked, command, &output),
         CliCommand::Version(asked) => return cluster::version::run(&global, &asked, &output).await,
         CliCommand::Setup(asked) => {
@@ -290,8 +292,9 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         noun => noun,
     };
     let target = global.connect.target()?;
+    let prefix = global.namespace.resolve(target.context.as_ref())?;
     let context = Context {
-        client: global.client(&target)?,
+        client: Box::pin(prefix.enter(&mut noun, global.client(&target)?)).await?,
         output,
     };
     let list = noun.list();

@@ -1,4 +1,4 @@
-//! Client methods for tokens, single sign-on, the certificate authority and the audit log.
+//! Client methods for tokens, namespaces, single sign-on, the certificate authority and the audit log.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use super::{
     resources::at,
     types::{
         AuditView, BrowserTokenRequest, CaCertificate, Changed, Identity, JoinTokenRequest, JoinTokenView,
-        List, NewBrowserToken, NewSignInCode, NewSsoToken, NewToken, RedeemRequest, SsoProviders,
-        SsoRuleView, SsoSignInRequest, TokenRequest, TokenView,
+        List, NamespaceView, NewBrowserToken, NewSignInCode, NewSsoToken, NewToken, RedeemRequest,
+        ScopedTokenRequest, SsoProviders, SsoRuleView, SsoSignInRequest, TokenRequest, TokenView,
     },
 };
-use crate::model::SsoRuleSpec;
+use crate::model::{NamespaceSpec, SsoRuleSpec};
 
 /// The time for a request during which the manager may wait for an issuer.
 const ISSUER_WITHIN: Duration = Duration::from_secs(20);
@@ -97,12 +97,60 @@ impl Client {
             .await
     }
 
+    /// Creates an API token that may be limited to namespaces, or may read logs as a viewer.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn create_scoped_token(&self, asked: &ScopedTokenRequest) -> Result<NewToken, ClientError> {
+        self.json(Outgoing::write(Method::POST, "/api/v1/tokens").json(asked)?)
+            .await
+    }
+
     /// Revokes an API token, by id or name.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn revoke_token(&self, id: &str) -> Result<Changed, ClientError> {
         self.json(Outgoing::write(Method::DELETE, at("tokens", id))).await
+    }
+
+    /// Lists the namespaces that this client's token covers, with their usage.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn namespaces(&self, page: &Page) -> Result<List<NamespaceView>, ClientError> {
+        self.page("namespaces", page).await
+    }
+
+    /// Returns a namespace, with the objects that it owns.
+    ///
+    /// # Errors
+    /// [`ClientError`]; `not_found` if there is none.
+    pub async fn namespace(&self, name: &str) -> Result<NamespaceView, ClientError> {
+        self.json(Outgoing::read(at("namespaces", name))).await
+    }
+
+    /// Creates a namespace, or replaces its settings.
+    ///
+    /// # Errors
+    /// [`ClientError`]; `precondition_failed` if the condition does not hold.
+    pub async fn put_namespace(
+        &self,
+        name: &str,
+        spec: &NamespaceSpec,
+        condition: Condition,
+    ) -> Result<Changed, ClientError> {
+        let request = Outgoing::write(Method::PUT, at("namespaces", name)).json(spec)?;
+        self.json(condition.on(request)).await
+    }
+
+    /// Deletes a namespace. Its objects stay.
+    ///
+    /// # Errors
+    /// [`ClientError`]; status 409 while a token or a rule for single sign-on names it.
+    pub async fn delete_namespace(&self, name: &str, condition: Condition) -> Result<Changed, ClientError> {
+        let request = Outgoing::write(Method::DELETE, at("namespaces", name));
+        self.json(condition.on(request)).await
     }
 
     /// Returns the name, role and expiry of this client's token, and the URLs of all managers.

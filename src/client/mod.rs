@@ -47,12 +47,14 @@ pub use self::{
     streams::relay::Relay, watch::*,
 };
 pub use crate::api_types as types;
-use crate::model::Revision;
+use crate::model::{NamespaceName, Revision};
 
 /// Speaks to a cluster. Cheap to clone; clones share what they learn about which manager answers.
 #[derive(Debug, Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// The namespace that lists are narrowed to.
+    namespace: Option<NamespaceName>,
 }
 
 #[derive(Debug)]
@@ -115,6 +117,16 @@ impl Client {
         ClientBuilder::default()
     }
 
+    /// Returns the same client, whose lists of agents, configs, secrets, mailboxes, topics, dead letters, migrations and events
+    /// contain only the objects of one namespace. It adds no prefix to names.
+    #[must_use]
+    pub fn listing_only(&self, namespace: NamespaceName) -> Self {
+        Self {
+            inner: Arc::clone(&self.inner),
+            namespace: Some(namespace),
+        }
+    }
+
     /// The same client for each manager alone, in the order of [`endpoints`](Self::endpoints).
     pub fn of_each(&self) -> impl Iterator<Item = Self> {
         self.endpoints()
@@ -144,6 +156,7 @@ impl Client {
                 limits,
                 ..*self.inner
             }),
+            namespace: self.namespace.clone(),
         }
     }
 

@@ -193,6 +193,7 @@ impl ClientBuilder {
                 keys: self.keys,
                 trace: self.trace,
             }),
+            namespace: None,
         })
     }
 }

@@ -207,8 +207,9 @@ class AsyncClient(_Twin[Client]):
         ca: File | None = None,
         directory: File | None = None,
         patience: float = 30,
+        namespace: str | None = None,
     ) -> None:
-        super().__init__(Client(endpoints, token=token, ca=ca, directory=directory, patience=patience))
+        super().__init__(Client(endpoints, token=token, ca=ca, directory=directory, patience=patience, namespace=namespace))
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -236,6 +237,12 @@ class AsyncClient(_Twin[Client]):
     emergency_stop = _awaited(Client.emergency_stop)
     emergency_stops = _awaited(Client.emergency_stops)
     resume_emergency_stop = _awaited(Client.resume_emergency_stop)
+    namespaces = _awaited(Client.namespaces)
+    namespace = _awaited(Client.namespace)
+    put_namespace = _awaited(Client.put_namespace)
+    delete_namespace = _awaited(Client.delete_namespace)
+    create_token = _awaited(Client.create_token)
+    revoke_token = _awaited(Client.revoke_token)
     put_config = _awaited(Client.put_config)
     put_secret = _awaited(Client.put_secret)
     logs = _awaited(Client.logs)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,10 +12,11 @@ from typing import Any
 
 from ._connect import File, to_managers
 from ._deploy import Progress, deploy_project, download_bundle, upload_bundle
-from ._errors import NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
+from ._errors import Forbidden, NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
+from ._namespace import Prefix
 from ._stream import Stream
 from ._threads import pause
 from ._wait import Deployment
@@ -22,6 +24,7 @@ from ._wait import Deployment
 API = "/api/v1/"
 HUB = API + "hub/"
 KEYS_PAGE = 500
+NAMESPACED_KINDS = ("agent", "config", "secret", "placement", "checkpoint", "migration", "mailbox", "message")
 
 Object = dict[str, Any]
 
@@ -33,9 +36,9 @@ class Inbox(Mailbox):
     is left, or fails, comes again.
     """
 
-    def __init__(self, transport: Transport, name: str) -> None:
+    def __init__(self, transport: Transport, name: str, prefix: Prefix | None = None) -> None:
         super().__init__(transport, HUB, name)
-        self.name = name
+        self.name, self._prefix = name, prefix or Prefix()
         self._at_hand: list[Message] = []
 
     def __iter__(self) -> Iterator[Message]:
@@ -90,13 +93,18 @@ class Client(Sender):
         ca: File | None = None,
         directory: File | None = None,
         patience: float = 30,
+        namespace: str | None = None,
     ) -> None:
         """Makes no call yet.
 
         What is not given comes from `QUORATE_ENDPOINT`, `QUORATE_TOKEN` or `QUORATE_TOKEN_FILE`, and `QUORATE_CA`. The
         `directory` of a `quorate dev`, or `QUORATE_DIR`, has all three. Only the CA in the file `ca` is trusted. A call is
         repeated for `patience` seconds.
+
+        With a `namespace`, or `QUORATE_NAMESPACE`, names and addresses get its prefix, and lists have only its objects. An
+        empty one turns that off. `api` is not affected.
         """
+        self._prefix = Prefix((os.environ.get("QUORATE_NAMESPACE", "").strip() if namespace is None else namespace) or None)
         super().__init__(to_managers(endpoints, token, ca, directory, patience), HUB)
 
     def __enter__(self) -> Client:
@@ -127,11 +135,14 @@ class Client(Sender):
 
     def agents(self) -> list[Object]:
         """All agents."""
-        return self._all("agents")
+        return self._all("agents", namespace=self._prefix.namespace)
 
     def agent(self, name: str) -> Object:
         """An agent, with its state and its replicas."""
-        return dict(self.api("GET", f"agents/{segment(name)}"))
+        return dict(self.api("GET", self._agent_path(name)))
+
+    def _agent_path(self, name: str) -> str:
+        return f"agents/{segment(self._prefix.name_or_id(name))}"
 
     def deploy(
         self,
@@ -152,9 +163,10 @@ class Client(Sender):
         `DeployFailed`, with the agent's output.
         """
         if isinstance(spec, (str, PathLike)):
-            return deploy_project(self._transport, spec, wait, command, options, program)
+            return deploy_project(self._transport, self._prefix.namespace, spec, wait, command, options, program)
         if command or options or program:
             raise ValueError("`command`, `options` and `program` apply only to the path of a project: set the spec's fields")
+        spec = self._prefix.spec(spec)
         name, deadline = spec["name"], time.monotonic() + wait
         # A dry run fills in the defaults. A read after the change might show another client's spec already.
         wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
@@ -190,6 +202,8 @@ class Client(Sender):
         except (Unavailable, OutcomeUnknown):
             # Not knowing is no reason to give the deployment up.
             return True
+        except Forbidden:
+            return False
 
     def _put_agent(self, spec: Mapping[str, Any], **query: object) -> Any:
         path = f"agents/{segment(spec['name'])}"
@@ -207,7 +221,7 @@ class Client(Sender):
         """Reads an agent whose spec was accepted. `NotFound` and `Unavailable` would claim that nothing was changed."""
         while True:
             try:
-                return self.agent(name)
+                return dict(self.api("GET", f"agents/{segment(name)}"))
             except NotFound as error:
                 raise RolloutFailed("rollout_failed", f"agent {name} was removed before this change completed") from error
             except (Unavailable, OutcomeUnknown) as error:
@@ -218,13 +232,14 @@ class Client(Sender):
 
     def remove(self, name: str) -> None:
         """Stops an agent, and forgets it with its checkpoints."""
-        self.api("DELETE", f"agents/{segment(name)}")
+        self.api("DELETE", self._agent_path(name))
 
     def emergency_stop(self, reason: str, *, selector: str = "", all: bool = False, dry_run: bool = False) -> Object:
         """Pauses the agents that match `selector`, or `all` agents. It returns before their processes have stopped.
 
         The result has the stop's `id`. With `dry_run` nothing changes, and the result counts and names the matching agents.
         """
+        self._require_confined("an emergency stop")
         body = {"selector": selector, "all": all, "reason": reason}
         result: Object = self.api("POST", "emergency-stops", body, dry_run=dry_run)
         return result
@@ -237,13 +252,46 @@ class Client(Sender):
         """Resumes the agents that an emergency stop paused, and returns their number."""
         return int(self.api("POST", f"emergency-stops/{segment(id)}/resume")["resumed"])
 
+    def namespaces(self) -> list[Object]:
+        """Returns the namespaces that the token covers, with their `spec` and `usage`."""
+        return self._all("namespaces")
+
+    def namespace(self, name: str) -> Object:
+        """Returns a namespace, with the objects that it `captures`."""
+        return dict(self.api("GET", f"namespaces/{segment(name)}"))
+
+    def put_namespace(self, name: str, spec: Mapping[str, Any] | None = None) -> None:
+        """Creates a namespace, or replaces all its settings. A `spec` is, for example, `{"quota": {"agents": 20}}`."""
+        self.api("PUT", f"namespaces/{segment(name)}", dict(spec or {}))
+
+    def delete_namespace(self, name: str) -> None:
+        """Deletes a namespace that no token names. Its objects stay."""
+        self.api("DELETE", f"namespaces/{segment(name)}")
+
+    def create_token(
+        self, name: str, role: str, *, namespaces: Sequence[str] = (), logs: bool = False, expires_in_seconds: int | None = None
+    ) -> Object:
+        """Creates an API token, and returns its `id` and its `token`, which cannot be read again.
+
+        It is limited to `namespaces` if any are given; the client's own namespace has no effect. `logs` lets a viewer read logs.
+        """
+        if isinstance(namespaces, str):
+            raise TypeError('`namespaces` is a list of names, such as ["shop"]')
+        # An earlier release rejects the fields that it does not know.
+        scope = {key: value for key, value in (("namespaces", list(namespaces)), ("logs", logs)) if value}
+        return dict(self.api("POST", "tokens", {"name": name, "role": role, "expires_in_seconds": expires_in_seconds, **scope}))
+
+    def revoke_token(self, name: str) -> None:
+        """Revokes an API token, by name or id."""
+        self.api("DELETE", f"tokens/{segment(name)}")
+
     def put_config(self, name: str, value: str | bytes) -> None:
         """Makes a config, or gives it another value."""
-        self.api("PUT", f"configs/{segment(name)}", value.encode() if isinstance(value, str) else value)
+        self.api("PUT", f"configs/{segment(self._prefix.name(name))}", value.encode() if isinstance(value, str) else value)
 
     def put_secret(self, name: str, value: str | bytes) -> None:
         """Makes a secret, or gives it another value."""
-        self.api("PUT", f"secrets/{segment(name)}", value.encode() if isinstance(value, str) else value)
+        self.api("PUT", f"secrets/{segment(self._prefix.name(name))}", value.encode() if isinstance(value, str) else value)
 
     def logs(
         self,
@@ -256,51 +304,55 @@ class Client(Sender):
     ) -> Stream[Object]:
         """The lines that a replica has printed, each with `at`, `source` and `text`."""
         query = {"replica": replica, "follow": follow, "previous": previous, "tail": tail}
-        return Stream(self._transport, Call("GET", f"{API}agents/{segment(name)}/logs", query), dict)
+        return Stream(self._transport, Call("GET", f"{API}{self._agent_path(name)}/logs", query), dict)
 
     def events(self, *, kind: str | None = None, object: str | None = None, after: str | None = None) -> Stream[Object]:
         """The cluster's events from now on, or those `after` an id. Each comes once, and none is left out."""
-        query = {"watch": True, "kind": kind, "object": object, "after": after}
+        prefix = self._prefix if kind is None or kind in NAMESPACED_KINDS else Prefix()
+        object = object and prefix.name_or_id(object)
+        query = {"watch": True, "kind": kind, "object": object, "after": after, "namespace": prefix.namespace}
         return Stream(self._transport, Call("GET", API + "events", query), dict)
 
     def watch(self, topics: str) -> Stream[Message]:
         """The messages on some topics from now on. It misses what is sent while it changes managers; an inbox does not."""
-        return Stream(self._transport, Call("GET", HUB + "watch", {"topic": topics}), Message.of)
+        return Stream(self._transport, Call("GET", HUB + "watch", {"topic": self._prefix.topic(topics)}), Message.of)
 
     def inbox(self, name: str, *, subscribe: Sequence[str] | None = None, mailbox: Mapping[str, int] | None = None) -> Inbox:
         """Makes an inbox, or gives it these subscriptions and these fields of `mailbox`. What is not given stays as it is."""
-        known: Object = next((one for one in self.mailboxes(name) if one["address"] == f"inbox:{name}"), {})
-        topics = known.get("subscriptions", []) if subscribe is None else list(subscribe)
+        mailboxes, name = self.mailboxes(name), self._prefix.name(name)
+        known: Object = next((one for one in mailboxes if one["address"] == f"inbox:{name}"), {})
+        topics = known.get("subscriptions", []) if subscribe is None else [self._prefix.topic(one) for one in subscribe]
         policy = {**known.get("policy", {}), **(mailbox or {})}
         self.api("PUT", f"hub/inboxes/{segment(name)}", {"subscribe": topics, "mailbox": policy})
-        return Inbox(self._transport, name)
+        return Inbox(self._transport, name, self._prefix)
 
     def keys(self, name: str, *, prefix: str = "", limit: int | None = None) -> list[Object]:
         """The keys of an agent that start with `prefix`, in order and without their states: all, or the first `limit`."""
         if limit is not None and limit < 1:
             raise ValueError("`limit` must be at least 1: omit it to list all keys")
-        return self._all(f"agents/{segment(name)}/keys", limit, prefix=prefix or None, limit=min(limit or KEYS_PAGE, KEYS_PAGE))
+        page = min(limit or KEYS_PAGE, KEYS_PAGE)
+        return self._all(f"{self._agent_path(name)}/keys", limit, prefix=prefix or None, limit=page)
 
     def read_state(self, address: str) -> Object:
         """The `state`, `version`, `timers` and first waiting `messages` of a key (`x@alice`) or a replica (`x/2`)."""
-        return dict(self._transport.call(_state_call("GET", address)).json())
+        return dict(self._transport.call(_state_call("GET", self._prefix.address(address))).json())
 
     def put_state(self, address: str, state: object, *, if_version: int | None = None) -> int:
         """Replaces or creates the state of a key or a replica, and returns its new version. Its timers stay."""
-        call = _state_call("PUT", address, if_version, encode({"state": state}))
+        call = _state_call("PUT", self._prefix.address(address), if_version, encode({"state": state}))
         return int(self._transport.call(call).json()["version"])
 
     def delete_state(self, address: str, *, if_version: int | None = None) -> None:
         """Deletes the state and the timers of a key or a replica. Waiting messages stay."""
-        self._transport.call(_state_call("DELETE", address, if_version))
+        self._transport.call(_state_call("DELETE", self._prefix.address(address), if_version))
 
     def mailboxes(self, name: str | None = None) -> list[Object]:
         """What waits in each mailbox, or in those of one agent or inbox."""
-        return self._all("hub/mailboxes", name=name)
+        return self._all("hub/mailboxes", name=name and self._prefix.name(name), namespace=self._prefix.namespace)
 
     def purge_mailbox(self, address: str) -> int:
         """Drops the messages that wait for `x` and its replicas, for `x/2`, or for `inbox:x`. Returns their number."""
-        return int(self.api("POST", "hub/mailboxes/purge", {"address": address})["count"])
+        return int(self.api("POST", "hub/mailboxes/purge", {"address": self._prefix.address(address)})["count"])
 
     def stats(self) -> Object:
         """What the hub of the whole cluster holds."""
@@ -308,7 +360,7 @@ class Client(Sender):
 
     def dead_letters(self, name: str | None = None) -> list[Object]:
         """The dead letters, or those of one agent or inbox, the oldest first. `Message.of` reads their `message`."""
-        return self._all("hub/dead-letters", name=name)
+        return self._all("hub/dead-letters", name=name and self._prefix.name(name), namespace=self._prefix.namespace)
 
     def resend_dead_letters(self, *numbers: int, all: bool = False, name: str | None = None) -> int:
         """Sends dead letters again: those with these numbers, or `all`, or all of one `name`. Gives how many it were."""
@@ -319,4 +371,7 @@ class Client(Sender):
         return self._change_dead_letters("purge", numbers, all, name)
 
     def _change_dead_letters(self, verb: str, numbers: Sequence[int], all: bool, name: str | None) -> int:
+        if all and name is None:
+            self._require_confined("`all` without `name`")
+        name = name and self._prefix.name(name)
         return int(self.api("POST", f"hub/dead-letters/{verb}", {"numbers": numbers, "all": all, "name": name})["count"])

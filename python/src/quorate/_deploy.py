@@ -118,7 +118,13 @@ def download_bundle(transport: Transport, sha256: str, to: File, progress: Progr
 
 
 def deploy_project(
-    transport: Transport, path: File, wait: float, command: Sequence[str], options: Sequence[str], program: File | None
+    transport: Transport,
+    namespace: str | None,
+    path: File,
+    wait: float,
+    command: Sequence[str],
+    options: Sequence[str],
+    program: File | None,
 ) -> dict[str, Any]:
     """See `Client.deploy`."""
     if isinstance(command, str) or isinstance(options, str):
@@ -133,7 +139,7 @@ def deploy_project(
     endpoints, token, ca = transport.access()
     env = {name: value for name, value in os.environ.items() if name not in CLUSTER_VARIABLES}
     # Other users of the machine can read a command line, but not an environment.
-    env |= {"QUORATE_ENDPOINT": ",".join(endpoints), "QUORATE_TOKEN": token}
+    env |= {"QUORATE_ENDPOINT": ",".join(endpoints), "QUORATE_TOKEN": token, "QUORATE_NAMESPACE": namespace or ""}
     with tempfile.NamedTemporaryFile(suffix=".pem") as ca_file, tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
         if ca:
             ca_file.write(ca)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from ._errors import NoReply, OutcomeUnknown, QuorateError, RequestFailed, Unavailable, error_of, passes
 from ._http import JSON, Backoff, Call, Transport, segment
 from ._message import Accepted, Message, Options, Outgoing, from_json, trace_to_send
+from ._namespace import Prefix
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,17 +23,33 @@ ROUND_SECONDS = 15
 class Sender:
     """Sends messages. Each durable one is repeated under its id until somebody has decided it."""
 
+    _prefix = Prefix()
+
     def __init__(self, transport: Transport, hub: str, inbox: str | None = None) -> None:
         self._transport, self._hub, self._inbox = transport, hub, inbox
 
+    def _require_confined(self, what: str) -> None:
+        """Rejects a call that would change other namespaces too. The managers confine a token that has only this one."""
+        namespace = self._prefix.namespace
+        if namespace and self._transport.call(Call("GET", "/api/v1/sign-in")).json().get("namespaces") != [namespace]:
+            raise ValueError(f'{what} is not limited to namespace {namespace}: use a client with `namespace=""`')
+
+    def _destination(self, to: str) -> str:
+        if not self._prefix.namespace:
+            return to
+        if to == "all" or to.startswith("container:"):
+            self._require_confined(f"a message to `{to}`")
+        return self._prefix.address(to)
+
     def send(self, to: str, payload: object = None, **options: Unpack[Options]) -> Accepted:
         """Sends a `str`, `bytes` or JSON to an address, such as `x`, `x/2` or `topic:market.eur`."""
-        message = Outgoing(to, payload, **options)
+        message = Outgoing(self._destination(to), payload, **options)
         return from_json(Accepted, self._post("send", message.json, message.transient))
 
     def batch(self, messages: Iterable[Outgoing]) -> list[Accepted]:
         """Sends any number of messages in their order. An error has those that went before it in `accepted`."""
-        waiting, backoff = list(messages), Backoff(self._transport.patience)
+        waiting = [message._addressed(self._destination) for message in messages]
+        backoff = Backoff(self._transport.patience)
         accepted: list[Accepted] = []
         # The messages before this index were in a call with an unknown outcome.
         in_doubt = 0
@@ -65,7 +82,7 @@ class Sender:
         if not 0 < timeout <= (60 if options.get("transient") else 3600):
             raise ValueError("`timeout` must be greater than 0 and at most 3600 seconds, or 60 for a transient request")
         options.setdefault("ttl_seconds", math.ceil(timeout))
-        message, deadline = Outgoing(to, payload, **options), self._transport.now() + timeout
+        message, deadline = Outgoing(self._destination(to), payload, **options), self._transport.now() + timeout
         is_accepted = False
         while True:
             left = max(1, math.ceil(round(deadline - self._transport.now(), 6)))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import base64
+import copy
 import os
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, fields
@@ -135,6 +136,16 @@ class Outgoing:
         # With `id=None` each repeat would be another message.
         given = {name: value for name, value in options.items() if value is not None}
         self.json = encode({"to": to, **made_up, **given, **payload_field(payload)})
+        self._to = to
+
+    def _addressed(self, rule: Callable[[str], str]) -> Outgoing:
+        """The same message, with its address rewritten."""
+        to = rule(self._to)
+        if to == self._to:
+            return self
+        other = copy.copy(self)
+        other._to, other.json = to, self.json.replace(b'"to":' + encode(self._to), b'"to":' + encode(to), 1)
+        return other
 
 
 @dataclass(frozen=True)

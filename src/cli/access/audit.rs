@@ -51,10 +51,15 @@ impl Row for AuditView {
             (called, ..) => called,
         };
         let role = runner.as_ref().map(|_| "runner".to_owned());
+        let token = self.token_name.as_ref().map(ToString::to_string);
+        let by = match (&self.identity, token) {
+            (Some(person), Some(token)) => Some(format!("{} ({token})", person.name)),
+            (_, token) => token,
+        };
         let mut cells = vec![
             self.revision.to_string(),
             age(self.at),
-            or_dash(self.token_name.as_ref().map(ToString::to_string).or(runner)),
+            or_dash(by.or(runner)),
             or_dash(self.role.as_ref().map(word).or(role)),
             or_dash(self.from),
             self.operation.clone(),

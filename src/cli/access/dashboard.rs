@@ -66,7 +66,7 @@ fn present(context: &Context, args: &DashboardArgs, link: &str) -> Result<(), Cl
 }
 
 /// Returns the commands that may open `link`, in the order in which to try them.
-fn openers(link: &str) -> Vec<Vec<String>> {
+pub(super) fn openers(link: &str) -> Vec<Vec<String>> {
     let mut commands = browser_commands(&env::var("BROWSER").unwrap_or_default(), link);
     // Without a display, xdg-open would start a text browser, which cannot run the dashboard.
     let has_display = ["DISPLAY", "WAYLAND_DISPLAY"]
@@ -96,7 +96,7 @@ fn browser_commands(variable: &str, link: &str) -> Vec<Vec<String>> {
 }
 
 /// Starts a browser in its own process group, so that Ctrl-C does not close it. Returns whether it started.
-fn start(command: &[String]) -> bool {
+pub(super) fn start(command: &[String]) -> bool {
     command.split_first().is_some_and(|(program, args)| {
         let mut browser = Command::new(program);
         browser.args(args).env_remove("QUORATE_TOKEN").process_group(0);

@@ -1,9 +1,8 @@
-//! `quorate login` and `quorate context`: clusters that their user has a token for.
+//! `quorate login`: verifies a token, and saves it with its cluster as a context.
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use clap::{Args, Subcommand};
-use serde::Serialize;
+use clap::Args;
 use serde_json::json;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -12,18 +11,18 @@ use super::sso::sign_in::{self, SignInArgs};
 use crate::{
     cli::{
         CliError, Global,
-        args::confirm::ConfirmArgs,
+        args::prefix::Prefix,
         cluster::setup::invite,
         connection::{
             connect::Target,
             contexts::{self, Contexts, Login, SsoLogin},
             membership,
         },
-        output::{Output, Row, or_dash},
+        output::{Output, or_dash},
     },
     client::{Client, types::TokenRequest},
-    model::{Name, Role, TokenId, dns, error_chain},
-    security::{self, Admission, ApiToken, Fingerprint, Invitation, Trust},
+    model::{Name, NamespaceName, Role, TokenId, dns, error_chain},
+    security::{self, Admission, Fingerprint, Invitation},
 };
 
 /// The arguments of `quorate login`.
@@ -43,94 +42,11 @@ pub struct LoginArgs {
     sign_in: SignInArgs,
 }
 
-/// The subcommands of `quorate context`.
-#[derive(Debug, Subcommand)]
-pub enum ContextCommand {
-    /// List contexts: the clusters that you have logged in to
-    #[command(visible_alias = "list")]
-    Ls,
-    /// Set the current context (saved login), which commands use by default
-    Use {
-        /// Context name
-        name: Name,
-    },
-    /// Delete a context (saved login) and the local copy of its token; the token stays valid
-    #[command(visible_aliases = ["remove", "delete"])]
-    Rm {
-        /// Context name
-        name: Name,
-        #[command(flatten)]
-        sure: ConfirmArgs,
-    },
-    /// Show a context (saved login), without its token
-    #[command(visible_aliases = ["get", "inspect", "describe"])]
-    Show {
-        /// Context name [default: the current context]
-        name: Option<Name>,
-    },
-}
-
-/// A context as it is shown.
-#[derive(Debug, Serialize)]
-struct Shown {
-    name: Name,
-    current: bool,
-    endpoints: Vec<String>,
-    /// The cluster's own id.
-    cluster: Option<String>,
-    /// The public half of the token.
-    token: Option<TokenId>,
-    /// The fingerprint of the CA certificate.
-    ca: Option<String>,
-}
-
-impl Row for Shown {
-    fn head(wide: bool) -> Vec<&'static str> {
-        let mut head = vec!["NAME", "CURRENT", "ENDPOINTS"];
-        if wide {
-            head.extend(["CLUSTER", "TOKEN", "CA"]);
-        }
-        head
-    }
-
-    fn cells(&self, wide: bool) -> Vec<String> {
-        let current = if self.current { "yes" } else { "" };
-        let mut cells = vec![
-            self.name.to_string(),
-            current.to_owned(),
-            self.endpoints.join(","),
-        ];
-        if wide {
-            cells.extend([
-                or_dash(self.cluster.as_ref()),
-                or_dash(self.token),
-                or_dash(self.ca.as_ref()),
-            ]);
-        }
-        cells
-    }
-}
-
-impl Shown {
-    fn of(contexts: &Contexts, name: &Name, login: &Login) -> Self {
-        let token = login.token.parse::<ApiToken>().ok();
-        let ca = login.ca.as_deref().and_then(|pem| Trust::from_pem(pem).ok());
-        Self {
-            name: name.clone(),
-            current: contexts.current.as_ref() == Some(name),
-            endpoints: login.endpoints.clone(),
-            cluster: login.cluster.clone(),
-            token: token.map(|token| TokenId(token.id())),
-            ca: ca.map(|ca| ca.fingerprint().to_string()),
-        }
-    }
-}
-
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name)
 }
 
-fn path() -> Result<PathBuf, CliError> {
+pub(super) fn path() -> Result<PathBuf, CliError> {
     contexts::path(&variable).ok_or_else(|| {
         CliError::usage(
             "cannot determine where to store contexts (saved cluster logins)",
@@ -172,7 +88,8 @@ pub(in crate::cli) async fn login(
             }
             let target = find_cluster(global, token, asked.fingerprint).await?;
             target.token.as_ref().ok_or_else(no_token)?;
-            save(&global.client(&target)?, target, asked.name, false).await?
+            let (client, prefix) = (global.client(&target)?, global.namespace.given()?);
+            save_context(&client, target, asked.name, false, None, prefix).await?
         }
     };
     let shown = or_dash(cluster.as_ref());
@@ -204,7 +121,7 @@ fn no_token() -> CliError {
 
 /// Exchanges the short-lived token of an invitation for a lasting one, and revokes it once that is saved.
 async fn accept(global: &Global, text: &str, name: Option<Name>) -> Result<(Name, Option<String>), CliError> {
-    let invitation = invite::read(text)?;
+    let (invitation, prefix) = (invite::read(text)?, global.namespace.given()?);
     let Admission::Login(token) = &invitation.admission else {
         return Err(CliError::usage(
             "this token is for `quorate join`",
@@ -241,7 +158,7 @@ async fn accept(global: &Global, text: &str, name: Option<Name>) -> Result<(Name
     })?;
     target.token = Some(lasting.token);
     let client = global.client(&target)?;
-    match save(&client, target, name, true).await {
+    match save_context(&client, target, name, true, None, prefix).await {
         Ok(saved) => {
             client.revoke_token(&TokenId(token.id()).to_string()).await?;
             Box::pin(membership::follow(&client, &saved.0, true)).await;
@@ -272,24 +189,33 @@ pub(in crate::cli) async fn save(
     name: Option<Name>,
     may_choose: bool,
 ) -> Result<(Name, Option<String>), CliError> {
-    save_context(client, target, name, may_choose, None).await
+    save_context(client, target, name, may_choose, None, None).await
 }
 
 /// Like [`save`], for a login that may come from single sign-on. Unless `name` says so, such a login never replaces a lasting
-/// token, of which the context may have the only copy.
+/// token, of which the context may have the only copy. `prefix` is the default namespace, if the user has chosen one.
 pub(in crate::cli) async fn save_context(
     client: &Client,
     target: Target,
     name: Option<Name>,
     may_choose: bool,
     sso: Option<SsoLogin>,
+    prefix: Option<Prefix>,
 ) -> Result<(Name, Option<String>), CliError> {
     let cluster = client.cluster_status().await?.cluster_id;
     let ca = if target.ca.is_some() {
         // The one that signs now: it may have taken over from the one that was given.
-        Some(client.ca().await?.certificate)
+        match client.ca().await {
+            Err(error) if error.status() == Some(403) => target.ca,
+            shown => Some(shown?.certificate),
+        }
     } else {
         None
+    };
+    let scope = match client.identity().await {
+        // An earlier release has neither this route nor namespaces.
+        Err(error) if matches!(error.status(), Some(403 | 404)) => Vec::new(),
+        identity => identity?.namespaces,
     };
     let path = path()?;
     let mut contexts = Contexts::read(&path)?;
@@ -322,17 +248,49 @@ pub(in crate::cli) async fn save_context(
             format!("choose another name with --name, or run `quorate context rm {name}` first"),
         ));
     }
+    let previous = contexts
+        .contexts
+        .get(&name)
+        .and_then(|login| login.namespace.clone());
+    let namespace = default_namespace(prefix, previous, &scope)?;
     let login = Login {
         endpoints: target.endpoints,
         token: target.token.unwrap_or_default().trim().to_owned(),
         ca,
         cluster: cluster.clone(),
         sso,
+        namespace: namespace.clone(),
     };
     contexts.contexts.insert(name.clone(), login);
     contexts.current = Some(name.clone());
     contexts.write(&path)?;
+    if let Some(namespace) = namespace {
+        eprintln!(
+            "note: the default namespace is {namespace}, so `web` means `{namespace}-web`; `quorate context set` changes that"
+        );
+    }
     Ok((name, cluster))
+}
+
+/// The namespace that the user has chosen, or else the token's only one, or else the context's previous one if the token covers it.
+fn default_namespace(
+    chosen: Option<Prefix>,
+    previous: Option<NamespaceName>,
+    scope: &[NamespaceName],
+) -> Result<Option<NamespaceName>, CliError> {
+    let is_covered = |name: &NamespaceName| scope.is_empty() || scope.contains(name);
+    match (chosen.map(|prefix| prefix.namespace().cloned()), scope) {
+        (Some(Some(name)), _) if !is_covered(&name) => Err(CliError::usage(
+            format!("the token has no access to namespace {name}"),
+            format!(
+                "choose one of its namespaces: {}",
+                super::namespace::joined(scope)
+            ),
+        )),
+        (Some(chosen), _) => Ok(chosen),
+        (None, [only]) => Ok(Some(only.clone())),
+        (None, _) => Ok(previous.filter(is_covered)),
+    }
 }
 
 /// The CA certificate with this fingerprint, as the first manager that answers shows it. Each may take `patience`.
@@ -375,54 +333,4 @@ pub(in crate::cli) async fn ask_for_ca(address: &str, fingerprint: Fingerprint) 
     let connected = connected.map_err(|error| told(&error))?;
     let trust = security::shown_ca(connected.get_ref().1).map_err(|error| told(&error))?;
     Ok(trust.pem().to_owned())
-}
-
-pub(in crate::cli) async fn run(verb: ContextCommand, output: &Output) -> Result<(), CliError> {
-    let path = path()?;
-    let mut contexts = Contexts::read(&path)?;
-    match verb {
-        ContextCommand::Ls => {
-            let all = contexts.contexts.iter();
-            let all: Vec<_> = all
-                .map(|(name, login)| Shown::of(&contexts, name, login))
-                .collect();
-            output.rows(&all, &all)
-        }
-        ContextCommand::Show { name } => {
-            let Some(name) = name.or_else(|| contexts.current.clone()) else {
-                return Err(CliError::usage(
-                    "there is no current context",
-                    "pass a context name, or set the current one with `quorate context use NAME`",
-                ));
-            };
-            output.one(&Shown::of(&contexts, &name, contexts.get(name.as_str())?))
-        }
-        ContextCommand::Use { name } => {
-            contexts.get(name.as_str())?;
-            contexts.current = Some(name.clone());
-            contexts.write(&path)?;
-            output.print_result(
-                &format!("`{name}` is now the current context"),
-                &json!({ "name": name }),
-            )
-        }
-        ContextCommand::Rm { name, sure } => {
-            contexts.get(name.as_str())?;
-            sure.warn(&format!(
-                "Context {name} and the local copy of its token will be deleted."
-            ))
-            .await?;
-            // The answer may have taken long.
-            let mut contexts = Contexts::read(&path)?;
-            contexts.contexts.remove(&name);
-            contexts.current = contexts.current.filter(|current| *current != name);
-            contexts.write(&path)?;
-            output.print_result(
-                &format!(
-                    "context `{name}` was deleted; its token stays valid until you run `quorate token revoke`"
-                ),
-                &json!({ "name": name }),
-            )
-        }
-    }
 }

@@ -2,6 +2,7 @@
 
 use clap::{Subcommand, ValueEnum};
 
+use super::namespace::joined;
 use crate::{
     cli::{
         CliError, Context,
@@ -14,9 +15,9 @@ use crate::{
     },
     client::{
         Page,
-        types::{CallerTokenRequest, TokenRequest, TokenView},
+        types::{CallerTokenRequest, ScopedTokenRequest, TokenView},
     },
-    model::{Name, NamePattern, Role, hub::AddressPattern},
+    model::{Name, NamePattern, NamespaceName, Role, hub::AddressPattern},
 };
 
 /// The subcommands of `quorate token`.
@@ -29,6 +30,17 @@ pub enum TokenCommand {
         /// Role that determines what the token permits
         #[arg(long, value_enum, required_unless_present = "agents")]
         role: Option<TokenRole>,
+        /// Limit an operator or a viewer to these namespaces (repeatable); a default namespace has no effect here
+        #[arg(
+            id = "namespace",
+            long = "namespace",
+            value_name = "NAME",
+            value_delimiter = ','
+        )]
+        namespaces: Vec<NamespaceName>,
+        /// Let a viewer also read the logs of agents
+        #[arg(long, conflicts_with = "agents")]
+        logs: bool,
         /// Create a caller token, which may only call these agents through the gateway; `*` matches any characters, and
         /// `chat@eu/*` limits it to some keys (repeatable)
         #[arg(
@@ -110,7 +122,16 @@ pub(in crate::cli) fn lifetime(text: &str) -> Result<u64, String> {
 
 impl Row for TokenView {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["NAME", "ID", "ROLE", "EXPIRES", "AGENTS"]
+        vec![
+            "NAME",
+            "ID",
+            "ROLE",
+            "EXPIRES",
+            "AGENTS",
+            "NAMESPACES",
+            "LOGS",
+            "IDENTITY",
+        ]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
@@ -128,6 +149,9 @@ impl Row for TokenView {
             word(&self.role),
             end(self.expires_at),
             or_dash(agents),
+            joined(&self.namespaces),
+            or_dash(self.logs.then_some("yes")),
+            or_dash(self.identity.as_ref().map(|person| &person.name)),
         ]
     }
 }
@@ -139,9 +163,17 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
             name,
             role: None,
             agents: patterns,
+            namespaces,
             rate,
             expires,
+            ..
         } => {
+            if !namespaces.is_empty() {
+                return Err(CliError::usage(
+                    "--namespace does not apply to a caller token",
+                    "omit it, and give --agent the full names, such as `shop-*`",
+                ));
+            }
             let (mut agents, mut keys) = (Vec::new(), Vec::new());
             for pattern in patterns {
                 match pattern {
@@ -161,10 +193,12 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
         TokenCommand::Create {
             name,
             role: Some(role),
+            namespaces,
+            logs,
             expires,
             ..
         } => {
-            let asked = TokenRequest {
+            let asked = ScopedTokenRequest {
                 name,
                 role: match role {
                     TokenRole::Admin => Role::Admin,
@@ -173,8 +207,10 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
                     TokenRole::Agent => Role::Agent,
                 },
                 expires_in_seconds: expires,
+                namespaces,
+                logs,
             };
-            output.new_token(&client.create_token(&asked).await?)
+            output.new_token(&client.create_scoped_token(&asked).await?)
         }
         TokenCommand::Ls(listing) => {
             listing

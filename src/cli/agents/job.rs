@@ -27,7 +27,7 @@ use crate::{
 pub struct Run {
     /// Job name; a finished job with the same name is run again [default: a random name]
     #[arg(long, conflicts_with = "file")]
-    name: Option<Name>,
+    pub(in crate::cli) name: Option<Name>,
     /// Delete the job afterwards, including its recorded exit code
     #[arg(long)]
     rm: bool,
@@ -39,7 +39,7 @@ pub struct Run {
     #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = timeouts::timeout)]
     _request_timeout: Option<Duration>,
     #[command(flatten)]
-    spec: SpecArgs,
+    pub(in crate::cli) spec: SpecArgs,
 }
 
 pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {

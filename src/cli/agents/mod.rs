@@ -1,7 +1,7 @@
 //! The `quorate agent` commands, which deploy, inspect, change and remove agents, and `quorate apply` and `quorate diff`.
 
 pub(super) mod apply;
-mod checkpoint;
+pub(super) mod checkpoint;
 pub(super) mod data_loss;
 pub(super) mod digest;
 pub(super) mod documents;
@@ -143,14 +143,14 @@ pub enum AgentCommand {
 #[derive(Debug, Args)]
 pub struct AgentArgs {
     /// Agent name or ID
-    name: String,
+    pub(in crate::cli) name: String,
 }
 
 /// Which agent to change, and how.
 #[derive(Debug, Args)]
 pub struct Change {
     /// Agent name or ID
-    name: String,
+    pub(in crate::cli) name: String,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -159,7 +159,7 @@ pub struct Change {
 #[derive(Debug, Args)]
 pub struct Changes {
     #[command(flatten)]
-    names: Names,
+    pub(in crate::cli) names: Names,
     #[command(flatten)]
     how: ChangeArgs,
 }

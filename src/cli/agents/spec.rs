@@ -11,6 +11,7 @@ use crate::{
         CliError,
         args::{
             input,
+            prefix::Prefix,
             units::{cpu, seconds, size},
         },
         compose::{
@@ -155,6 +156,8 @@ pub struct SpecArgs {
     /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
     pub(in crate::cli) set: Vec<(String, String)>,
+    #[arg(skip)]
+    pub(in crate::cli) prefix: Prefix,
 }
 
 /// Fields of a spec, as merge patches (RFC 7386) in their order.
@@ -164,6 +167,8 @@ pub struct Fields {
     source: String,
     /// Shown if the fields are used as a whole spec. In an update, a null removes a variable on purpose.
     warnings: Vec<String>,
+    /// The prefix that has been added to the names in `patches`.
+    prefix: Prefix,
 }
 
 impl SpecArgs {
@@ -213,7 +218,7 @@ impl SpecArgs {
             .patches
             .extend((!env.is_empty()).then(|| json!({"env": env})));
         fields.patches.extend(self.flags()?);
-        Ok(fields)
+        Ok(fields.prefixed(&self.prefix))
     }
 
     /// The flags as patches, without those that name a file.
@@ -325,12 +330,21 @@ impl Fields {
             warnings: forms::warnings(&document),
             patches: vec![document],
             source,
+            prefix: Prefix::default(),
         }
+    }
+
+    /// Adds a namespace's prefix to the names in these fields.
+    pub(in crate::cli) fn prefixed(mut self, prefix: &Prefix) -> Self {
+        prefix.add_to_patches(&mut self.patches);
+        self.prefix = prefix.clone();
+        self
     }
 
     /// The spec of these fields alone. It gets the name if they have none.
     pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, CliError> {
         self.warn();
+        let name = name.map(|name| self.prefix.full_name(&name)).transpose()?;
         self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
     }
 

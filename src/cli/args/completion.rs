@@ -10,7 +10,10 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::names::NamedKind;
+use super::{
+    names::NamedKind,
+    prefix::{NamespaceArgs, Prefix},
+};
 use crate::{
     cli::{CliCommand, CliError, Connect, Global, output::print},
     client::{Client, Page},
@@ -89,22 +92,40 @@ async fn names(line: &str) -> Option<Vec<String>> {
         consistency: Some("stale".into()),
         ..Page::default()
     };
-    let asked = async { kind.all(&client(connect).await?, stale).await.ok() };
-    let names = timeout(PATIENCE, asked)
-        .await
-        .ok()??
-        .into_iter()
-        .map(|known| known.name);
-    Some(names.filter(|name| name.starts_with(&begun)).collect())
+    let namespace = match kind {
+        NamedKind::Agent | NamedKind::Config | NamedKind::Secret => {
+            NamespaceArgs::from_arg_matches(&matches).ok()
+        }
+        _ => None,
+    };
+    let asked = async {
+        let (client, prefix) = client(connect, namespace).await?;
+        Some((kind.all(&client, stale).await.ok()?, prefix))
+    };
+    let (all, prefix) = timeout(PATIENCE, asked).await.ok()??;
+    let words = all
+        .iter()
+        .filter_map(|known| prefix.completion(&known.name, &begun));
+    Some(words.map(str::to_owned).collect())
 }
 
 /// Reads the client's files on a thread that nobody has to wait for: one of them may be a pipe or a terminal.
-async fn client(connect: Connect) -> Option<Client> {
-    let (found, target) = oneshot::channel();
-    thread::spawn(move || found.send(connect.unfinished_target().ok()).is_ok());
-    let builder = target.await.ok()??.builder().ok()?;
+async fn client(connect: Connect, namespace: Option<NamespaceArgs>) -> Option<(Client, Prefix)> {
+    let (found, settings) = oneshot::channel();
+    let read = move || {
+        let target = connect.unfinished_target().ok()?;
+        let prefix = namespace.map(|args| args.resolve(target.context.as_ref()));
+        Some((target, prefix.transpose().ok()?.unwrap_or_default()))
+    };
+    thread::spawn(move || found.send(read()).is_ok());
+    let (target, prefix) = settings.await.ok()??;
+    let builder = target.builder().ok()?;
     let builder = builder.attempt_timeout(PATIENCE / 2).retry_for(Duration::ZERO);
-    builder.build().ok()
+    let client = builder.build().ok()?;
+    Some(match prefix.namespace().cloned() {
+        Some(namespace) => (client.listing_only(namespace), prefix),
+        None => (client, prefix),
+    })
 }
 
 /// Splits a line as a shell does, and expands only `~/`. The last word is empty after a space.

@@ -1,4 +1,4 @@
-//! Argument handling that commands share: names, units, input files, confirmation, list options, help and shell completion.
+//! Argument handling that commands share: names, namespaces, units, input files, confirmation, lists, help and completion.
 
 pub(super) mod completion;
 pub(super) mod confirm;
@@ -6,5 +6,6 @@ pub(super) mod help;
 pub(super) mod input;
 pub(super) mod listing;
 pub(super) mod names;
+pub(super) mod prefix;
 pub(super) mod removal;
 pub(super) mod units;

@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct Removal {
     #[command(flatten)]
-    names: Names,
+    pub(in crate::cli) names: Names,
     /// Fail unless the object is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,

@@ -30,7 +30,7 @@ pub struct ActivityArgs {
 #[derive(Debug, Args)]
 pub struct TrafficArgs {
     /// Show only the messages from or to the agent, token, inbox or topic with this name
-    name: Option<String>,
+    pub(in crate::cli) name: Option<String>,
     /// Show only senders and destinations whose name contains this text
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,

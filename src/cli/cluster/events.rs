@@ -28,10 +28,10 @@ pub struct EventsArgs {
     after: Option<EventId>,
     /// Show only events for this kind of object
     #[arg(long, value_parser = kind())]
-    kind: Option<ObjectKind>,
+    pub(in crate::cli) kind: Option<ObjectKind>,
     /// Show only events for objects with this name or id
     #[arg(long, value_name = "NAME")]
-    object: Option<String>,
+    pub(in crate::cli) object: Option<String>,
 }
 
 /// What events are about, and what they tell of it.

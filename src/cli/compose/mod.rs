@@ -36,7 +36,11 @@ use self::{
     service::{Project, Request, Translated},
     variables::Variables,
 };
-use super::{CliError, agents::spec::Fields, args::input};
+use super::{
+    CliError,
+    agents::spec::Fields,
+    args::{input, prefix::Prefix},
+};
 use crate::{
     client::Client,
     model::{AgentSpec, Name},
@@ -57,6 +61,9 @@ pub struct ComposeArgs {
     /// Also publish the ports that existing agents have not published so far
     #[arg(long, help_heading = "Compose")]
     publish: bool,
+    /// The namespace of the project, and of the spec files that are applied with it.
+    #[arg(skip)]
+    pub(in crate::cli) prefix: Prefix,
 }
 
 /// A translated service, which has yet to be fitted to the cluster.
@@ -106,9 +113,13 @@ impl ComposeArgs {
         let translated = self.translate(files, variables, &mut report)?;
         std::mem::take(&mut report).conclude(&sources, self.ignore_unsupported)?;
         let mut all = Vec::new();
-        for (name, (fields, extension, request)) in translated {
-            let spec =
-                Fields::translated(fields, extension, format!("service {name} of {sources}"))?.named(None)?;
+        for (name, (fields, extension, mut request)) in translated {
+            let fields = Fields::translated(fields, extension, format!("service {name} of {sources}"))?;
+            let spec = fields.prefixed(&self.prefix).named(None)?;
+            self.prefix.add_to_container(&mut request.container)?;
+            if let Some(overrides) = &mut request.overrides {
+                self.prefix.add_to_container_fields(overrides);
+            }
             all.push(Service {
                 name,
                 spec,
@@ -178,7 +189,9 @@ impl ComposeArgs {
                 report.findings.push((Severity::Warning, line));
             }
         }
-        let name = self.project_name(&files, &directory, variables)?;
+        let name = self
+            .prefix
+            .full_name(&self.project_name(&files, &directory, variables)?)?;
         variables.set("COMPOSE_PROJECT_NAME", &name);
         let mut merged = json!({});
         for (path, mut document) in files {

@@ -55,7 +55,7 @@ pub enum ConfigCommand {
 #[derive(Debug, Args)]
 pub struct Put {
     /// Config name
-    name: Name,
+    pub(in crate::cli) name: Name,
     /// File to read the value from; standard input if `-` or omitted
     #[arg(conflicts_with = "value")]
     file: Option<PathBuf>,

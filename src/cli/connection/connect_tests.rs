@@ -35,6 +35,7 @@ impl Shell {
             ca: Some(format!("CA of {name}")),
             cluster: None,
             sso: None,
+            namespace: None,
         };
         let contexts = Contexts {
             current: names.first().map(|name| name.parse().unwrap()),

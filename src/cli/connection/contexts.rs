@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cli::output::error::CliError,
-    model::{Name, Timestamp, text::read_text},
+    model::{Name, NamespaceName, Timestamp, text::read_text},
     security::files::{self, Access},
 };
 
@@ -45,6 +45,9 @@ pub(in crate::cli) struct Login {
     /// Set if the token comes from single sign-on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sso: Option<SsoLogin>,
+    /// The default namespace. It is written only if set, because earlier releases reject unknown fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<NamespaceName>,
 }
 
 /// The end of a single sign-on, and the choices with which a browser renews it. A job's has no issuer.
@@ -177,6 +180,7 @@ mod tests {
                 port: Some(8250),
                 ..SsoLogin::default()
             }),
+            namespace: None,
         };
         let name: Name = "prod.eu".parse().unwrap();
         let all = Contexts {
@@ -187,6 +191,7 @@ mod tests {
         assert_eq!(Contexts::read(&path).unwrap(), all);
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&path), mode(path.parent().unwrap())), (0o600, 0o700));
+        assert!(!fs::read_to_string(&path).unwrap().contains("namespace"));
         assert!(all.get("prod.eu").is_ok());
         assert!(!format!("{all:?}").contains("secret"));
         assert!(all.get("staging").is_err());

@@ -100,7 +100,7 @@ pub struct DeployArgs {
     #[command(flatten)]
     dockerfile: dockerfile::DockerfileArgs,
     #[command(flatten)]
-    spec: SpecArgs,
+    pub(in crate::cli) spec: SpecArgs,
 }
 
 /// One invocation of the command.

@@ -84,9 +84,8 @@ pub(super) fn drafts(
         if project.settings.agents.is_some() {
             inherit(&mut fields, project.spec.clone(), overrides.flags, source)?;
         }
-        fields
-            .patches
-            .extend(overrides.name.map(|name| json!({"name": name})));
+        let name = overrides.name.map(|name| overrides.flags.prefix.name(name));
+        fields.patches.extend(name.map(|name| json!({"name": name})));
         fields
             .patches
             .extend(overrides.port.map(|port| json!({"ports": [port]})));
@@ -145,7 +144,8 @@ fn select(
         return Ok(vec![project.spec.clone()]);
     };
     if let Some(name) = overrides.name {
-        agents.retain(|agent| agent.get("name") == Some(&json!(name)));
+        let full = |name: &str| overrides.flags.prefix.name(name);
+        agents.retain(|agent| agent.get("name").and_then(Value::as_str).map(full) == Some(full(name)));
         if agents.is_empty() {
             let next = "with `agents`, --name selects one of them; omit it to deploy all";
             return Err(CliError::usage(format!("{source} has no agent {name}"), next));
@@ -264,7 +264,7 @@ impl Assembly<'_> {
         self.check_uvicorn(&main)?;
         let (mut defaults, mut inferred) = (self.defaults(&main), Vec::new());
         if self.given("name").is_none() {
-            let name = self.sources.name()?;
+            let name = self.overrides.flags.prefix.full_name(&self.sources.name()?)?;
             inferred.push(("name", name.to_string()));
             defaults["name"] = json!(name);
         }

@@ -68,10 +68,10 @@ pub struct DeadLetterArgs {
     numbers: Vec<u64>,
     /// Select all current dead letters
     #[arg(long)]
-    all: bool,
+    pub(in crate::cli) all: bool,
     /// With --all, select only the dead letters of this agent or inbox
     #[arg(long, conflicts_with = "numbers")]
-    name: Option<Name>,
+    pub(in crate::cli) name: Option<Name>,
 }
 
 impl DeadLetterArgs {

@@ -76,7 +76,7 @@ pub enum KeyCommand {
 #[derive(Debug, Args)]
 pub struct Put {
     /// AGENT@KEY, or AGENT/2 for the state of a replica
-    address: OwnerAddress,
+    pub(in crate::cli) address: OwnerAddress,
     /// File to read the JSON from; standard input if `-` or omitted
     #[arg(conflicts_with = "value")]
     file: Option<PathBuf>,
@@ -93,7 +93,7 @@ pub struct Put {
 
 /// The address of a key or a replica.
 #[derive(Debug, Clone)]
-pub struct OwnerAddress(Name, StateOwner);
+pub struct OwnerAddress(pub(in crate::cli) Name, StateOwner);
 
 impl FromStr for OwnerAddress {
     type Err = String;

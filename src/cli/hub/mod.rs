@@ -1,7 +1,7 @@
 //! The `quorate hub` commands for the message broker. They send and read messages, and manage mailboxes (agents' queues),
 //! inboxes (other programs' queues) and dead letters (undeliverable messages).
 
-mod dead;
+pub(super) mod dead;
 pub(super) mod keys;
 mod send;
 mod subscribe;
@@ -99,11 +99,11 @@ pub enum InboxVerb {
 #[derive(Debug, Args)]
 pub struct InboxFields {
     /// Inbox name
-    name: Name,
+    pub(in crate::cli) name: Name,
     /// Subscribe to message topics, such as `shop.>`; `*` matches one dot-separated segment, and a trailing `>` matches the
     /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    subscribe: Vec<TopicPattern>,
+    pub(in crate::cli) subscribe: Vec<TopicPattern>,
     /// Remove all topic subscriptions of the inbox
     #[arg(long, conflicts_with = "subscribe")]
     unsubscribe: bool,

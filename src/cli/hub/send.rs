@@ -38,10 +38,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A message.
 #[derive(Debug, Args)]
-struct Message {
+pub(in crate::cli) struct Message {
     /// Destination: AGENT, AGENT/2 (one replica), topic:TOPIC, container:NAME, inbox:NAME, all (every agent), or
     /// reply:NUMBER (a reply to that request)
-    to: Address,
+    pub(in crate::cli) to: Address,
     /// Payload text; without a payload or --file, the message is empty
     #[arg(allow_negative_numbers = true)]
     payload: Option<String>,
@@ -81,10 +81,10 @@ struct Message {
 #[derive(Debug, Args)]
 pub struct Send {
     #[command(flatten)]
-    message: Message,
+    pub(in crate::cli) message: Message,
     /// Inbox that receives the receipts or, for a reply, the inbox that received the request
     #[arg(long, value_name = "NAME")]
-    inbox: Option<Name>,
+    pub(in crate::cli) inbox: Option<Name>,
     /// Send a receipt to --inbox when the message is delivered, is acknowledged or fails
     #[arg(long, requires = "inbox")]
     receipts: bool,
@@ -94,7 +94,7 @@ pub struct Send {
 #[derive(Debug, Args)]
 pub struct Request {
     #[command(flatten)]
-    message: Message,
+    pub(in crate::cli) message: Message,
     /// Time to wait for the reply: at most 1h, or 1m for a transient request
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lifetime)]
     wait: u64,

@@ -35,11 +35,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct SubscribeArgs {
     /// Topic pattern: `*` matches one dot-separated segment, and a trailing `>` matches the rest
     #[arg(required_unless_present = "inbox")]
-    pattern: Option<TopicPattern>,
+    pub(in crate::cli) pattern: Option<TopicPattern>,
     /// Read from this inbox, which stores messages while no reader is connected. The inbox is created if needed, and is
     /// subscribed to PATTERN
     #[arg(long, value_name = "NAME")]
-    inbox: Option<Name>,
+    pub(in crate::cli) inbox: Option<Name>,
     /// Exit after this many messages
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,

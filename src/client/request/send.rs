@@ -1,6 +1,6 @@
 //! Sending: which manager, and what may be repeated.
 
-use std::{error::Error, io, sync::atomic::Ordering, time::Duration};
+use std::{borrow::Cow, error::Error, io, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -28,6 +28,19 @@ const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The pause after all managers were tried.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The lists below `/api/v1/` that take `?namespace=`.
+const NAMESPACED_LISTS: [&str; 9] = [
+    "agents",
+    "configs",
+    "events",
+    "gateway/agents",
+    "hub/dead-letters",
+    "hub/mailboxes",
+    "hub/topics",
+    "migrations",
+    "secrets",
+];
 
 /// What may be done when it is not known whether a manager took a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -146,7 +159,18 @@ type InFlight<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 impl Client {
     /// Sends a request to the managers in turn until one answers it.
     pub(in crate::client) fn send<'a>(&'a self, request: &'a Outgoing) -> InFlight<'a, Response> {
-        Box::pin(self.send_in_turn(request))
+        Box::pin(async move { self.send_in_turn(&self.narrowed(request)).await })
+    }
+
+    /// Limits a request for a list to the client's namespace.
+    fn narrowed<'a>(&self, request: &'a Outgoing) -> Cow<'a, Outgoing> {
+        let list = request.path.strip_prefix("/api/v1/").unwrap_or_default();
+        match &self.namespace {
+            Some(namespace) if request.method == Method::GET && NAMESPACED_LISTS.contains(&list) => {
+                Cow::Owned(request.clone().query("namespace", Some(namespace)))
+            }
+            _ => Cow::Borrowed(request),
+        }
     }
 
     async fn send_in_turn(&self, request: &Outgoing) -> Result<Response, ClientError> {

@@ -1,6 +1,7 @@
 //! `quorate deploy` and `quorate init`, from a directory to a process in a container.
 
 mod data;
+mod namespaces;
 mod platforms;
 
 use std::{

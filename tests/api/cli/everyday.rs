@@ -52,7 +52,7 @@ impl Shell {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    async fn says(&self, line: &str, code: i32, words: &str) {
+    pub async fn says(&self, line: &str, code: i32, words: &str) {
         let said = self.ends(line, code).await;
         assert!(said.contains(words), "{line}: {said}");
     }

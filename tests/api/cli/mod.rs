@@ -4,4 +4,5 @@ mod dashboard;
 pub(super) mod everyday;
 mod exit_codes;
 mod files;
+mod namespaces;
 mod wrong_place;

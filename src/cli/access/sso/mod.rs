@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
+use super::namespace::joined;
 use super::token::lifetime;
 use crate::{
     cli::{
@@ -71,6 +72,7 @@ pub struct AddArgs {
     role: Option<SsoRole>,
     /// Limit the token to these namespaces (repeatable)
     #[arg(
+        id = "namespace",
         long = "namespace",
         value_name = "NAME",
         value_delimiter = ',',
@@ -159,12 +161,6 @@ impl AddArgs {
             ca: ca.transpose()?,
         })
     }
-}
-
-/// Joins values with commas, or returns a dash if there are none.
-fn joined<T: ToString>(values: &[T]) -> String {
-    let texts: Vec<_> = values.iter().map(ToString::to_string).collect();
-    or_dash((!texts.is_empty()).then(|| texts.join(",")))
 }
 
 impl Row for SsoRuleView {

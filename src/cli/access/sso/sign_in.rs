@@ -68,6 +68,7 @@ pub(in crate::cli) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     target.token = None;
+    let prefix = global.namespace.given()?;
     let client = global.client(&target)?;
     let jwt = match &args.jwt_file {
         Some(path) => Some(input::text(path, "a JWT")?),
@@ -90,7 +91,7 @@ pub(in crate::cli) async fn run(
     };
     target.token = Some(created.token.clone());
     let client = global.client(&target)?;
-    let (name, cluster) = save_context(&client, target, name, true, Some(sso)).await?;
+    let (name, cluster) = save_context(&client, target, name, true, Some(sso), prefix).await?;
     if std::env::var("QUORATE_ENDPOINT").is_ok_and(|endpoints| !endpoints.trim().is_empty()) {
         eprintln!(
             "note: QUORATE_ENDPOINT takes precedence over the current context; unset it, or set QUORATE_CONTEXT={name}"

@@ -31,7 +31,7 @@ use crate::{
     cli::{
         CliError, Context,
         access::token::lifetime,
-        args::input,
+        args::{input, prefix::Prefix},
         compose::{
             self, ComposeArgs, Services,
             env_file::{self, Syntax},
@@ -61,14 +61,14 @@ pub struct Files {
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     #[command(flatten)]
-    compose: ComposeArgs,
+    pub(in crate::cli) compose: ComposeArgs,
 }
 
 /// What to apply.
 #[derive(Debug, Args)]
 pub struct Apply {
     #[command(flatten)]
-    files: Files,
+    pub(in crate::cli) files: Files,
     /// Show what would be created or updated, without changing anything
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
@@ -128,6 +128,7 @@ fn objects(
     path: &Path,
     documents: Vec<Value>,
     mut variables: Option<&mut Variables>,
+    prefix: &Prefix,
 ) -> Result<Vec<Object>, CliError> {
     let (mut all, mut agents) = (Vec::new(), Vec::new());
     for mut document in documents {
@@ -156,7 +157,10 @@ fn objects(
             return Err(invalid(path, &why));
         }
         agents.extend(several.agents);
-        all.extend(several.configs.into_iter().map(Object::Config));
+        for config in several.configs {
+            let name = prefix.full_name(&config.name)?;
+            all.push(Object::Config(Config { name, ..config }));
+        }
     }
     for (number, agent) in (1..).zip(agents) {
         let source = format!("agent {number} of {}", input::called(path));
@@ -165,7 +169,7 @@ fn objects(
             Some(variables) => Fields::interpolated(agent, source, variables)?,
             None => Fields::of(agent, source)?,
         };
-        let spec = Box::new(fields.named(None)?);
+        let spec = Box::new(fields.prefixed(prefix).named(None)?);
         all.push(Object::Agent {
             spec,
             keeps_bundles,
@@ -243,7 +247,8 @@ impl Files {
         let mut variables = self.variables(project.first().map(|(path, _)| path.as_path()))?;
         let mut all = Vec::new();
         for (path, specs) in spec_files {
-            all.extend(objects(path, specs, self.interpolate.then_some(&mut variables))?);
+            let variables = self.interpolate.then_some(&mut variables);
+            all.extend(objects(path, specs, variables, &self.compose.prefix)?);
         }
         let services = self.compose.services(project, &mut variables)?;
         let mut seen = BTreeSet::new();

@@ -30,7 +30,7 @@ const FOLLOWED: usize = 32;
 pub struct LogsArgs {
     /// Agent name or ID
     #[arg(required_unless_present = "selector")]
-    pub(super) name: Option<String>,
+    pub(in crate::cli) name: Option<String>,
     /// Show the output of all agents whose labels match, such as `team=search,!canary`
     #[arg(short = 'l', long, conflicts_with = "name")]
     selector: Option<Selector>,

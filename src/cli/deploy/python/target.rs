@@ -203,9 +203,11 @@ pub(super) async fn choose(
         .iter()
         .find_map(arch_of)
         .unwrap_or(std::env::consts::ARCH);
-    let pools = all_pages(Page::default(), async |page| client.pools(page).await)
-        .await?
-        .items;
+    let pools = match all_pages(Page::default(), async |page| client.pools(page).await).await {
+        // Pools only add candidates, so a token that may not list them can still deploy.
+        Err(error) if error.status() == Some(403) => Vec::new(),
+        listed => listed?.items,
+    };
     let images: Vec<&str> = match wanted.image {
         Some(image) => vec![image],
         None => {
