@@ -119,3 +119,8 @@ fn streams_reads_and_waiting_requests_work_without_a_cluster() {
         unittest(&mut from_source(), module, Path::new(QUORATE));
     }
 }
+
+#[test]
+fn clients_work_in_their_namespaces() {
+    unittest(&mut from_source(), "test_namespaces", Path::new(QUORATE));
+}

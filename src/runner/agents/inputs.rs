@@ -21,6 +21,9 @@ use crate::{
 const CONFIGS: &str = "configs";
 const SECRETS: &str = "secrets";
 
+/// The variable of a spec that holds the prefix which its namespace has added to the names of its inputs.
+const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
+
 /// The values of what a spec names, as far as they exist.
 pub(in crate::runner) type Inputs = BTreeMap<InputKey, InputValue>;
 
@@ -56,6 +59,7 @@ impl InputFiles {
             let value = inputs.get(&key).ok_or_else(|| format!("{key} does not exist"))?;
             if how.env.is_none() {
                 self.write(&key, value)
+                    .and_then(|()| self.link_short_name(spec, &key))
                     .map_err(|error| format!("cannot write {key} to a file: {error}"))?;
             } else if value.bytes.contains(&0) {
                 return Err(format!(
@@ -70,6 +74,25 @@ impl InputFiles {
                 .map_err(|error| format!("cannot create {SECRETS_LINK}: {error}"))?;
         }
         Ok(())
+    }
+
+    /// Provides a file also under its name without the namespace's prefix, unless another input has that name.
+    fn link_short_name(&self, spec: &AgentSpec, key: &InputKey) -> io::Result<()> {
+        let (dir, name, siblings) = match key {
+            InputKey::Config(name) => (CONFIGS, name, &spec.configs),
+            InputKey::Secret(name) => (SECRETS, name, &spec.secrets),
+        };
+        let prefix = spec.env.get(INPUT_PREFIX);
+        let short = prefix.and_then(|prefix| name.as_str().strip_prefix(prefix.as_str()));
+        // The variable is the user's, so the rest of the name could be empty or `..`.
+        let short = short.filter(|short| short.parse::<crate::model::Name>().is_ok());
+        let Some(short) = short.filter(|short| siblings.iter().all(|one| one.name.as_str() != *short)) else {
+            return Ok(());
+        };
+        let link = self.dir.join(dir).join(short);
+        // The link of an earlier start is replaced. Creating the new one reports any real problem.
+        let _ = fs::remove_file(&link);
+        symlink(name.as_str(), link)
     }
 
     /// Replaces a file at once: a reader gets the old value or the new one. Blocks.
