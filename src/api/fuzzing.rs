@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     api_types::{
-        ApproveRequest, ContainerRequest, EngineRequest, JoinTokenRequest, ScanRequest, TokenRequest,
+        ApproveRequest, ContainerRequest, EngineRequest, JoinTokenRequest, ScanRequest, ScopedTokenRequest,
     },
     command::{AgentCommand, Command, ContainerCommand, DiscoveryCommand, Precondition, Proposal},
     http::{
@@ -60,7 +60,7 @@ pub fn api_bodies(data: &[u8]) {
             }
         }
         3 => drop(parsed::<EngineRequest>(text)),
-        4 => drop(parsed::<TokenRequest>(text)),
+        4 => drop(parsed::<ScopedTokenRequest>(text)),
         5 => drop(parsed::<JoinTokenRequest>(text)),
         6 => {
             let text = String::from_utf8_lossy(text);

@@ -19,7 +19,7 @@ use crate::{
         openapi::parameters::{Fresh, Keyed, Paged},
         request::resource::{self, Named, Resource},
     },
-    api_types::{CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, TokenRequest, TokenView},
+    api_types::{CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, ScopedTokenRequest, TokenView},
     command::{ClusterCommand, Command, Outcome, Precondition},
     http::{Code, Problem, precondition},
     model::{
@@ -113,13 +113,13 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens",
     operation_id = "tokens.create", security(("token" = ["admin"])),
     params(Keyed),
-    request_body = TokenRequest,
+    request_body = ScopedTokenRequest,
     responses((status = 201, body = NewToken),
         (status = 404, description = "`not_found`: there is no such namespace"), (status = 409, description = "`already_exists`: the name is taken; \
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
 pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    issue(&app, request, |asked: TokenRequest| match asked.role {
+    issue(&app, request, |asked: ScopedTokenRequest| match asked.role {
         Role::Caller => Err(Problem::new(
             Code::InvalidField,
             "a caller token needs its agents: create it with `POST /api/v1/gateway/tokens`",
@@ -165,7 +165,7 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
         } else if !(1..=1_000_000).contains(&rate) {
             return invalid(format!("`rate` is {rate}: use a value from 1 to 1000000"));
         }
-        let token = TokenRequest {
+        let token = ScopedTokenRequest {
             name: asked.name,
             role: Role::Caller,
             expires_in_seconds: asked.expires_in_seconds,
@@ -188,7 +188,7 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
 async fn issue<T: DeserializeOwned>(
     app: &App,
     request: Request,
-    describe: impl FnOnce(T) -> Result<(TokenRequest, Option<Box<CallerScope>>), Problem>,
+    describe: impl FnOnce(T) -> Result<(ScopedTokenRequest, Option<Box<CallerScope>>), Problem>,
 ) -> Result<Response, Problem> {
     let new = app.new_tokens(request.headers())?;
     let asked = resource::make::<Token, T, ()>(app, request, |asked, id| {

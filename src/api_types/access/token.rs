@@ -8,10 +8,25 @@ use crate::model::{
     Revision, Role, SsoIdentity, Timestamp, Token, TokenId,
 };
 
-/// A request to create an API token.
+// Released programs construct this type, so new fields go into `ScopedTokenRequest`.
+/// A request to create an API token for the whole cluster.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
+    /// The token's name, which must be unique among tokens.
+    pub name: Name,
+    /// `admin`, `operator`, `viewer` or `agent`.
+    pub role: Role,
+    /// Seconds until the token expires. By default it never expires.
+    #[serde(default)]
+    pub expires_in_seconds: Option<u64>,
+}
+
+/// A request to create an API token.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = TokenRequest)]
+pub struct ScopedTokenRequest {
     /// The token's name, which must be unique among tokens.
     pub name: Name,
     /// `admin`, `operator`, `viewer` or `agent`. `POST /api/v1/gateway/tokens` creates caller tokens.
