@@ -36,6 +36,7 @@ pub(super) static FILES: &[(&str, &[u8])] = files![
     "_keyed.py",
     "_local.py",
     "_message.py",
+    "_namespace.py",
     "_otel.py",
     "_output.py",
     "_state.py",
