@@ -58,6 +58,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 /// Selects the events that a request returns.
 #[derive(Debug, Clone, Default)]
 struct EventFilter {
+    /// Selects the events that the other fields are applied to.
     scope: Scope,
     kind: Option<ObjectKind>,
     object: Option<Object>,
@@ -110,8 +111,7 @@ impl EventFilter {
         let meant = |object: &Object| {
             object.subject == Some(event.subject) || event.name.as_ref() == Some(&object.name)
         };
-        self.scope.shows_event(event)
-            && self.kind.is_none_or(|kind| event.subject.kind() == kind)
+        self.kind.is_none_or(|kind| event.subject.kind() == kind)
             && self.object.as_ref().is_none_or(meant)
             && self.types.accepts(&event.what)
             && (self.text.is_empty() || self.has_text(event))
@@ -238,7 +238,7 @@ impl PageRequest {
 }
 
 fn page(view: &View, asked: &PageRequest, wanted: &EventFilter) -> Result<Response, Problem> {
-    let mut all = view.state.events(asked.after).map_err(gone)?;
+    let mut all = view.state.events_in(&wanted.scope, asked.after).map_err(gone)?;
     if let Some(before) = asked.before {
         let (Ok(end) | Err(end)) = all.binary_search_by(|event| event.id.cmp(&before));
         if end < all.len() {
@@ -283,7 +283,9 @@ impl Source for Stream {
             return Ok(Some(self.silence()));
         }
         // Of a manager that is behind the last one all is old.
-        let news = state.events(Some(self.told)).map_err(|_| Ended)?;
+        let news = state
+            .events_in(&self.wanted.scope, Some(self.told))
+            .map_err(|_| Ended)?;
         let (mut text, mut seen) = (String::new(), 0);
         for event in news.iter().take(AT_ONCE) {
             seen += 1;

@@ -60,26 +60,15 @@ impl Events {
         Self { kept, floor }
     }
 
-    fn push(&mut self, event: Event) {
-        self.kept.push_back(Arc::new(event));
-    }
-
-    /// Drops all. Whoever asks for what followed an earlier revision is told that it is gone.
-    pub(super) fn begin_at(&mut self, revision: Revision) {
-        (self.kept, self.floor) = (Vector::new(), EventId::end_of(revision));
-    }
-
-    /// Drops what is over the bounds, and never what nobody can have seen yet: the events of this revision.
-    fn forget_old(&mut self, now: Timestamp, revision: Revision) {
-        while let Some(oldest) = self.kept.front() {
-            let full = self.kept.len() > KEEP_AT_MOST;
-            let old = full || now.since(oldest.at) >= KEEP_FOR;
-            if !old || oldest.id.revision == revision {
-                return;
-            }
-            self.floor = oldest.id;
-            self.kept.pop_front();
+    /// Removes the oldest event if it exceeds a bound. The events of this revision stay, because no client has seen them yet.
+    fn pop_expired(&mut self, now: Timestamp, revision: Revision) -> Option<Arc<Event>> {
+        let oldest = self.kept.front()?;
+        let is_expired = self.kept.len() > KEEP_AT_MOST || now.since(oldest.at) >= KEEP_FOR;
+        if !is_expired || oldest.id.revision == revision {
+            return None;
         }
+        self.floor = oldest.id;
+        self.kept.pop_front()
     }
 
     /// Whether they are in order and within their bounds.
@@ -140,7 +129,21 @@ impl State {
         told.sort_by_key(|(_, _, (what, _))| !frees_a_name(*what));
         told.into_iter()
             .for_each(|(subject, name, what)| self.tell_of(subject, name, what));
-        self.events.forget_old(self.now, self.revision);
+        self.forget_old_events();
+    }
+
+    fn forget_old_events(&mut self) {
+        while let Some(event) = self.events.pop_expired(self.now, self.revision) {
+            self.uncount_event(&event);
+        }
+    }
+
+    /// Drops all events. A request for those after an earlier revision then fails.
+    pub(super) fn forget_all_events(&mut self) {
+        for event in std::mem::take(&mut self.events.kept) {
+            self.uncount_event(&event);
+        }
+        self.events.floor = EventId::end_of(self.revision);
     }
 
     /// Tells the next event of this entry, also on its topic.
@@ -161,17 +164,18 @@ impl State {
         } else {
             reason
         };
-        let event = Event {
+        let event = Arc::new(Event {
             id: EventId { revision, place },
             at: self.now,
             subject,
             name,
             what,
             reason: sanitize(&reason, MAX_REASON),
-        };
+        });
         self.publish(&event);
-        self.events.push(event);
-        self.events.forget_old(self.now, revision);
+        self.count_event(&event);
+        self.events.kept.push_back(event);
+        self.forget_old_events();
     }
 
     /// The events after `after`, oldest first, if all of them are kept.
@@ -179,15 +183,23 @@ impl State {
     /// # Errors
     /// The newest event that was let go: all that follow it are kept.
     pub fn events(&self, after: Option<EventId>) -> Result<Vector<Arc<Event>>, EventId> {
+        self.events_after(&self.events.kept, after)
+    }
+
+    /// Like [`Self::events`], for a sorted selection of the retained events.
+    pub(in crate::state) fn events_after(
+        &self,
+        events: &Vector<Arc<Event>>,
+        after: Option<EventId>,
+    ) -> Result<Vector<Arc<Event>>, EventId> {
         let Some(after) = after else {
-            return Ok(self.events.kept.clone());
+            return Ok(events.clone());
         };
         if after < self.events.floor {
             return Err(self.events.floor);
         }
-        let known = self.events.kept.binary_search_by(|event| event.id.cmp(&after));
-        let from = known.map_or_else(|here| here, |here| here + 1);
-        Ok(self.events.kept.skip(from))
+        let known = events.binary_search_by(|event| event.id.cmp(&after));
+        Ok(events.skip(known.map_or_else(|here| here, |here| here + 1)))
     }
 }
 

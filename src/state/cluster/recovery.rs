@@ -73,7 +73,7 @@ impl State {
         others.extend(self.allocated.keys().chain(self.manager_pins.keys()));
         others.remove(&survivor);
         others.into_iter().for_each(|id| self.retire_manager(id));
-        self.events.begin_at(self.revision);
+        self.forget_all_events();
         self.recover_hub(self.revision * MESSAGES_PER_REVISION, now.max(self.now));
         self.recover_placements(keep_running);
         self.recover_pools();

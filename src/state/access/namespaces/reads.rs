@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeSet, iter::successors, ops::Bound, sync::Arc};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, Vector};
 
 use super::{Holdings, owned};
 use crate::{
     model::{
-        Agent, AgentState, Config, Event, Migration, MigrationId, Name, Namespace, NamespaceName,
+        Agent, AgentState, Config, Event, EventId, Migration, MigrationId, Name, Namespace, NamespaceName,
         NamespaceUsage, Scope, Secret,
         hub::{DeadLetter, MailboxId, TopicPattern},
     },
@@ -208,6 +208,33 @@ impl State {
         whole.into_iter().flatten().chain(own)
     }
 
+    /// The number of dead letters in a scope's namespaces.
+    pub(crate) fn count_dead_letters_in(&self, scope: &Scope) -> u64 {
+        let all = self.holdings_in(scope);
+        all.map(|held| held.dead_letters.len() as u64).sum()
+    }
+
+    /// Like [`Self::events`], but only those of the scope's agents and inboxes.
+    pub(crate) fn events_in(
+        &self,
+        scope: &Scope,
+        after: Option<EventId>,
+    ) -> Result<Vector<Arc<Event>>, EventId> {
+        if scope.is_cluster() {
+            return self.events(after);
+        }
+        let mut parts = Vec::new();
+        for held in self.holdings_in(scope) {
+            parts.push(self.events_after(&held.events, after)?);
+        }
+        if parts.len() == 1 {
+            return Ok(parts.remove(0));
+        }
+        let mut merged: Vec<Arc<Event>> = parts.into_iter().flatten().collect();
+        merged.sort_by_key(|event| event.id);
+        Ok(Vector::from(merged))
+    }
+
     /// Like [`Self::migrations`], within a scope.
     pub(crate) fn migrations_in<'a>(
         &'a self,
@@ -238,12 +265,5 @@ impl State {
             }
         }
         counts
-    }
-}
-
-impl Scope {
-    /// Whether an event is about one of the scope's agents or mailboxes.
-    pub(crate) fn shows_event(&self, event: &Event) -> bool {
-        self.is_cluster() || event.owner().is_some_and(|name| self.covers(name))
     }
 }

@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet, Vector};
 
 use super::{Upload, owned};
 use crate::{
     model::{
-        Agent, AgentId, AgentSpec, Bundle, BundleId, Migration, MigrationId, Name, NamespaceName,
+        Agent, AgentId, AgentSpec, Bundle, BundleId, Event, Migration, MigrationId, Name, NamespaceName,
         NamespaceUsage,
         hub::{DeadLetter, MailboxId},
         name_prefix,
@@ -26,6 +26,8 @@ pub(in crate::state) struct Holdings {
     pub(super) bundles: OrdMap<BundleId, HeldBundle>,
     pub(super) dead_letters: OrdSet<u64>,
     pub(super) migrations: OrdSet<MigrationId>,
+    /// The retained events of its agents and inboxes, oldest first.
+    pub(super) events: Vector<Arc<Event>>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -103,6 +105,14 @@ fn entry<'a>(all: &'a mut OrdMap<NamespaceName, Holdings>, name: &str) -> Option
     all.get_mut(name_prefix(name))
 }
 
+fn add_event(all: &mut OrdMap<NamespaceName, Holdings>, event: &Arc<Event>) {
+    if let Some(name) = event.owner()
+        && let Some(held) = entry(all, name)
+    {
+        held.events.push_back(event.clone());
+    }
+}
+
 impl State {
     /// The holdings of the namespace that owns a name.
     pub(super) fn holdings(&self, name: &str) -> Option<&Holdings> {
@@ -176,6 +186,19 @@ impl State {
         }
     }
 
+    pub(in crate::state) fn count_event(&mut self, event: &Arc<Event>) {
+        add_event(&mut self.index.namespaces, event);
+    }
+
+    /// Forgets the cluster's oldest event.
+    pub(in crate::state) fn uncount_event(&mut self, event: &Event) {
+        if let Some(name) = event.owner()
+            && let Some(held) = entry(&mut self.index.namespaces, name)
+        {
+            held.events.pop_front();
+        }
+    }
+
     /// Counts a bundle again after its size, its payer or its existence has changed.
     pub(in crate::state) fn recount_bundle(&mut self, id: BundleId) {
         let all = self.index.namespaces.iter();
@@ -213,6 +236,9 @@ impl State {
             if let Some(held) = entry(&mut all, &migration.agent) {
                 held.migrations.insert(migration.id);
             }
+        }
+        for event in &self.events(None).unwrap_or_default() {
+            add_event(&mut all, event);
         }
         for (id, upload) in &self.uploads {
             if let Some(payer) = &upload.payer

@@ -14,7 +14,7 @@ use crate::{
         HubCommand, MigrationCommand, NamespaceCommand, SecretCommand, SsoCommand,
     },
     model::{
-        Desired, EmergencyStopId, MAX_NAMESPACES, MigrationId, Role, Scope, SsoRuleSpec, TokenId,
+        Desired, EmergencyStopId, EventId, MAX_NAMESPACES, MigrationId, Role, Scope, SsoRuleSpec, TokenId,
         hub::{HubErrorKind, MailboxId},
     },
     state::tests::{
@@ -378,14 +378,6 @@ fn scoped_lists_have_exactly_the_namespaces_objects_in_order() {
     );
     assert_eq!(state.replicas_by_state_in(&shop)[0], (AgentState::Pending, 3));
 
-    let events = state.events(None).unwrap();
-    let shown: Vec<_> = events.iter().filter(|event| shop.shows_event(event)).collect();
-    assert!(
-        !shown.is_empty()
-            && shown
-                .iter()
-                .all(|event| shop.covers(event.name.as_ref().unwrap()))
-    );
     let captures = state.captures(&"shop".parse().unwrap(), 2);
     for kind in [
         captures.agents,
@@ -397,4 +389,27 @@ fn scoped_lists_have_exactly_the_namespaces_objects_in_order() {
         assert_eq!((kind.count, kind.first.join(" ").as_str()), (3, "shop shop-b"));
     }
     assert_eq!(state.captures(&"shopper".parse().unwrap(), 2).agents.count, 1);
+}
+
+#[test]
+fn scoped_events_are_the_namespaces_retained_events_in_order() {
+    let mut bench = StateFixture::with_teams();
+    let names = |bench: &StateFixture, namespaces: &str, after| {
+        let events = bench.state.events_in(&scope(namespaces), after)?;
+        let names = events.iter().map(|event| event.name.as_ref().unwrap().as_str());
+        Ok::<_, EventId>(names.collect::<Vec<_>>().join(" "))
+    };
+    for (id, agent) in (1..).zip(["shop-a", "bank-a", "late-a", "shop-b"]) {
+        bench.apply(deploying(id, agent, json!({}))).unwrap();
+    }
+    bench.put_namespace("late", json!({})).unwrap();
+    let first = Some(bench.state.events_in(&scope("shop"), None).unwrap()[0].id);
+    assert_eq!(names(&bench, "shop", None).unwrap(), "shop-a shop-b");
+    assert_eq!(names(&bench, "shop late", None).unwrap(), "shop-a late-a shop-b");
+    assert_eq!(names(&bench, "shop bank", first).unwrap(), "bank-a shop-b");
+
+    bench.pass(8 * 24 * 3600);
+    bench.apply(deploying(5, "shop-c", json!({}))).unwrap();
+    assert_eq!(names(&bench, "shop bank", None).unwrap(), "shop-c");
+    assert!(names(&bench, "shop", first).is_err());
 }
