@@ -291,7 +291,7 @@ impl HubStats {
         let names = scope.namespaces().iter();
         let mut stats = Self {
             waiting: 0,
-            dead_letters: state.dead_letters_in(scope, None).count() as u64,
+            dead_letters: state.count_dead_letters_in(scope),
             bytes: names
                 .map(|name| state.namespace_usage(name.as_str()).mailbox_bytes)
                 .sum(),

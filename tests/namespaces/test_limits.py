@@ -5,7 +5,7 @@ from typing import Any
 
 from api import UNPLACED, Api, ClusterTest, archive, digest
 from managers import until
-from population import script
+from population import RUNNING, script
 
 
 class Limits(ClusterTest):
@@ -65,6 +65,40 @@ class Limits(ClusterTest):
         self.assert_over_quota(team, "mail", "mailbox_bytes", 6000, message)
         team.call("POST", "hub/mailboxes/purge", {"address": "inbox:mail-inbox"})
         team.call(*message)
+
+    def problems(self, api: Api) -> list[tuple[str, str | None, str]]:
+        return [(one["problem"], one["name"], one["reason"]) for one in api.get("cluster/summary")["attention"]["items"]]
+
+    def test_a_team_is_told_of_the_emergency_stops_that_cover_its_agents(self) -> None:
+        halted, spared = self.team("halted"), self.team("spared")
+        halted.call("POST", "agents", UNPLACED | {"name": "halted-web", "labels": {"risk": "high"}})
+        self.admin.call("POST", "agents", UNPLACED | {"name": "elsewhere", "labels": {"risk": "high"}})
+        stop = self.admin.call("POST", "emergency-stops", {"selector": "risk=high", "reason": "a drill"})["id"]
+        self.assertEqual(self.problems(halted), [("emergency_stop", stop, "it covers 1 agent: a drill")])
+        self.assertEqual(self.problems(spared), [])
+        reason = halted.get("agents/halted-web")["reason"]
+        self.assertIn(f"paused by emergency stop {stop}: a drill", reason)
+        self.assertIn("with a token of the whole cluster", reason)
+        self.admin.call("POST", f"emergency-stops/{stop}/resume")
+        self.assertNotIn("emergency_stop", [problem for problem, _, _ in self.problems(halted)])
+
+    def test_a_team_is_told_of_the_dead_letters_of_its_deleted_agent(self) -> None:
+        team = self.team("gone")
+        team.call("POST", "agents", UNPLACED | {"name": "gone-web"})
+        team.call("POST", "hub/send", {"to": "gone-web", "text": "hello"})
+        team.call("DELETE", "agents/gone-web")
+        until("the agent is deleted", lambda: team.send("GET", "agents/gone-web").status == 404)
+        reason = "1 dead letter to resend or purge, from the mailbox of a deleted agent or inbox"
+        self.assertEqual(self.problems(team), [("dead_letters", None, reason)])
+
+    def test_the_summary_counts_only_the_resources_of_the_namespace(self) -> None:
+        teams = {cpu: self.team(f"uses_{cpu}") for cpu in (10, 20)}
+        for cpu, team in teams.items():
+            spec = {"name": f"uses_{cpu}", "command": "/bin/sleep", "args": ["600"], "resources": {"cpu_millis": cpu}}
+            team.call("POST", "agents", RUNNING | spec)
+            team.wait_for(f"uses_{cpu}", "running")
+        for cpu, team in teams.items():
+            self.assertEqual(team.get("cluster/summary")["allocated"]["cpu_millis"], cpu)
 
     def test_a_viewer_with_logs_reads_only_the_logs_of_its_namespace(self) -> None:
         for name in ("near", "far"):

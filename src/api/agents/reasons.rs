@@ -101,7 +101,12 @@ impl<'a> Reasons<'a> {
     fn emergency_stop(&self, agent: &Agent, replica: &ReplicaView) -> Option<String> {
         let id = self.state.emergency_stop_of(agent.id)?.id.to_string();
         Some(if replica.reason.contains(&id) {
-            format!("`quorate emergency resume {id}` ends the stop")
+            match self.state.namespace_of(&agent.spec.name) {
+                Some(_) => format!(
+                    "`quorate emergency resume {id}` ends the stop, with a token of the whole cluster"
+                ),
+                None => format!("`quorate emergency resume {id}` ends the stop"),
+            }
         } else {
             format!("emergency stop {id} blocks `start` and `restart`")
         })

@@ -20,7 +20,8 @@ use crate::{
     api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
     model::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
-        POOL_LABEL, RolloutState, Scope, Timestamp, hub::MailboxId,
+        POOL_LABEL, RolloutState, Scope, Timestamp,
+        hub::{Address, MailboxId},
     },
     state::{Limit, LimitUsage, State},
 };
@@ -64,6 +65,7 @@ pub(super) fn attention_in(
         per_problem,
         by_type: BTreeMap::new(),
     };
+    found.check_stops_in(state, scope);
     found.check_scope(state, scope, digests, output);
     found.finish()
 }
@@ -263,6 +265,22 @@ impl Findings {
         });
     }
 
+    /// The emergency stops that cover a scope's agents. Their selectors and authors may belong to other teams, and are left out.
+    fn check_stops_in(&mut self, state: &State, scope: &Scope) {
+        let mut covered = BTreeMap::new();
+        for agent in state.agents_in(scope, None) {
+            if let Some(stop) = state.emergency_stop_of(agent.id) {
+                covered.entry(stop.id).or_insert((stop, 0)).1 += 1;
+            }
+        }
+        for (stop, agents) in covered.into_values() {
+            self.add(Type::EmergencyStop, || {
+                let reason = format!("it covers {}: {}", quantity(agents, "agent"), stop.reason);
+                Detail::of(stop.id, reason).since(stop.at)
+            });
+        }
+    }
+
     fn check_scope(&mut self, state: &State, scope: &Scope, digests: &Digests, output: Output) {
         for (name, problem) in describe_unsaved(state).filter(|(name, _)| scope.covers(name)) {
             self.add(Type::StateNotSaved, || Detail::of(name, problem));
@@ -373,16 +391,32 @@ impl Findings {
                 });
             }
         }
+        if !scope.is_cluster() {
+            return self.check_dead_letters_in(state, scope);
+        }
         // Dead letters outlive their mailbox, so they are not found through it.
         for (id, dead) in state.dead_letter_usage() {
-            if !scope.is_cluster() && !state.address_of(id).is_some_and(|one| scope.covers_address(&one)) {
-                continue;
-            }
+            self.add_dead_letters(dead.messages, || state.address_of(id));
+        }
+    }
+
+    fn check_dead_letters_in(&mut self, state: &State, scope: &Scope) {
+        let mut orphans = state.count_dead_letters_in(scope);
+        for (id, _) in state.mailboxes_in(scope, MailboxId::FIRST) {
+            let count = state.dead_letters_of(id).messages;
+            orphans = orphans.saturating_sub(count);
+            self.add_dead_letters(count, || state.address_of(id));
+        }
+        self.add_dead_letters(orphans, || None);
+    }
+
+    fn add_dead_letters(&mut self, count: u64, address: impl FnOnce() -> Option<Address>) {
+        if count > 0 {
             self.add(Type::DeadLetters, || {
-                let reason = quantity(dead.messages, "dead letter") + " to resend or purge";
-                match state.address_of(id) {
+                let reason = quantity(count, "dead letter") + " to resend or purge";
+                match address() {
                     Some(address) => Detail::of(address, reason),
-                    None => Detail::unnamed(reason + ", from the mailbox of a deleted agent"),
+                    None => Detail::unnamed(reason + ", from the mailbox of a deleted agent or inbox"),
                 }
             });
         }

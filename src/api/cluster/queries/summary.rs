@@ -20,7 +20,7 @@ use crate::{
     },
     api_types::{Attention, ClusterSummary, HubStats, InProgress, PoolView},
     http::Problem,
-    model::{Container, ContainerId, ContainerState, Resources, Scope},
+    model::{Container, ContainerState, Resources, Scope},
     security::Action,
     state,
 };
@@ -94,18 +94,23 @@ fn summarize(state: &state::State, scope: &Scope, digests: &Digests, attention: 
     }
 }
 
-/// The resources that a scope's replicas request in a container.
-fn used_by(state: &state::State, scope: &Scope, container: ContainerId) -> Resources {
-    if scope.is_cluster() {
-        return state
-            .placed(container)
-            .map(|placed| placed.used)
-            .unwrap_or_default();
-    }
-    let live = state.placements_in(container).filter(|one| !one.is_terminal());
+/// The resources that the replicas of a scope's namespaces request.
+fn allocated_in(state: &state::State, scope: &Scope) -> Resources {
+    let placements = state
+        .agents_in(scope, None)
+        .flat_map(|agent| state.placements_of(agent.id));
+    let live = placements.filter(|one| {
+        !one.is_terminal()
+            && state
+                .container(one.container)
+                .is_some_and(|host| has_session(host))
+    });
     let specs = live.filter_map(|one| state.spec_of(one));
-    let own = specs.filter(|spec| scope.covers(&spec.name));
-    own.fold(Resources::default(), |sum, spec| sum.plus(spec.resources))
+    specs.fold(Resources::default(), |sum, spec| sum.plus(spec.resources))
+}
+
+fn has_session(container: &Container) -> bool {
+    matches!(container.state, ContainerState::Ready | ContainerState::Suspect)
 }
 
 /// The capacity of the containers that have a session, and the part of it that is allocated.
@@ -113,7 +118,7 @@ fn resources(state: &state::State, scope: &Scope) -> (Resources, Resources) {
     let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
     let mut counted = std::collections::BTreeSet::new();
     for container in Container::all_in(state, scope, None) {
-        if matches!(container.state, ContainerState::Ready | ContainerState::Suspect) {
+        if has_session(container) {
             let mut own = container.capacity();
             if state
                 .memory_group(container.id)
@@ -122,10 +127,14 @@ fn resources(state: &state::State, scope: &Scope) -> (Resources, Resources) {
                 own.memory_bytes = 0;
             }
             capacity = capacity.plus(own);
-            allocated = allocated.plus(used_by(state, scope, container.id));
+            let used = state.placed(container.id).map(|placed| placed.used);
+            allocated = allocated.plus(used.unwrap_or_default());
         }
     }
-    (capacity, allocated)
+    match scope.is_cluster() {
+        true => (capacity, allocated),
+        false => (capacity, allocated_in(state, scope)),
+    }
 }
 
 fn in_progress<T>(mut objects: impl Iterator<Item = T>, name: impl Fn(T) -> String) -> InProgress {
