@@ -40,6 +40,10 @@ class Api:
         self._tls.load_verify_locations(cluster.ca)
         self._idle: http.client.HTTPSConnection | None = None
 
+    def __del__(self) -> None:
+        if self._idle:
+            self._idle.close()
+
     def with_token(self, token: str) -> "Api":
         return Api(self.cluster, token, self.manager)
 

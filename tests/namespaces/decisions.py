@@ -140,6 +140,8 @@ def data(x: Objects) -> list[Call]:
         Call("configs.delete", (f"{p}-spare",), headers={"If-Match": '"1"'}, also=412),
         Call("configs.delete", (f"{p}-spare",)),
         Call("secrets.put", (f"{p}-spare",), body=b"replaced"),
+        Call("secrets.put", (f"{p}-spare",), body=b"replaced", headers={"If-Match": '"1"'}, also=412),
+        Call("secrets.delete", (f"{p}-spare",), headers={"If-Match": '"1"'}, also=412),
         Call("secrets.delete", (f"{p}-secret",), own=False),
         Call("secrets.delete", (f"{p}-spare",)),
         Call("bundles.get", (x.bundle,)),
@@ -240,6 +242,11 @@ def agent_changes(x: Objects) -> list[Call]:
                 Call(operation, (stored,), {}, body, {"If-Match": '"1"'}, own=False),
                 Call(operation, (stored,), {}, body, own=stored != x.stored_id),
             ]
+    # With a key, an unknown name reaches the log, because the request may be a repeat.
+    for number, stored in enumerate((x.stored_id, f"{p}-stored")):
+        for verb, condition in (("stop", {}), ("delete", {"If-Match": '"1"'})):
+            keyed = {"Idempotency-Key": f"{p}-{verb}-{number}"} | condition
+            found += [Call(f"agents.{verb}", (stored,), headers=keyed, own=False)] * 2
     return [
         *found,
         # The migration has ended.

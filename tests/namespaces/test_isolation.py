@@ -276,7 +276,7 @@ class Isolation(ClusterTest):
                 with closing(connection):
                     self.require(not has_sentinel or f"{SENTINEL}-{who}" in text, where, "lacks the own change")
                     if who == "admin":
-                        is_unfiltered = call.query in ({"watch": "true"}, {"topic": ">"})
+                        is_unfiltered = not call.path and call.query in ({"watch": "true"}, {"topic": ">"})
                         self.require(not is_unfiltered or f"{FOREIGN}-change" in text, where, "lacks the foreign change")
                     elif not has_sentinel:
                         text += raw.read().decode()

@@ -28,16 +28,20 @@ async fn every_call_but_those_of_supervisors_needs_a_token() {
     let forged = format!("Bearer {}", quorate::security::ApiToken::generate().unwrap());
     let mut asked = 0;
     for (path, methods) in document.json()["paths"].as_object().unwrap() {
-        if !path.starts_with("/api/v1/") || path.ends_with("openapi.json") {
+        // A client reads the providers before it can sign in.
+        if !path.starts_with("/api/v1/") || path.ends_with("openapi.json") || path.ends_with("/sso/providers")
+        {
             continue;
         }
         let path = path.replace("{name}", "x").replace("{id}", "1");
         for method in methods.as_object().unwrap().keys() {
             for given in ["", "Bearer x", forged.as_str()] {
-                // This call's credential is the code in its body.
-                let code = path
-                    .ends_with("/sign-in/redeem")
-                    .then(|| format!(r#"{{"code": "{given}"}}"#));
+                // These calls have their credential in the body.
+                let code = match path.as_str() {
+                    "/api/v1/sign-in/redeem" => Some(format!(r#"{{"code": "{given}"}}"#)),
+                    "/api/v1/sso/sign-in" => Some(format!(r#"{{"jwt": "{given}"}}"#)),
+                    _ => None,
+                };
                 let mut headers = vec![("authorization", given)];
                 headers.extend(code.as_ref().map(|_| ("content-type", "application/json")));
                 let answer = http
