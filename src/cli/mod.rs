@@ -309,6 +309,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         .await;
     }
     let Err(failure) = done else { return Ok(()) };
+    let failure = Box::pin(args::prefix::explain(failure, &context.client)).await;
     let failure = Box::pin(access::sso::sign_in::explain(failure, &context.client, &target)).await;
     Err(failure.listed_by(list).of_cluster(target.found))
 }

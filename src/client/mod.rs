@@ -127,6 +127,11 @@ impl Client {
         }
     }
 
+    /// The namespace that was given to [`Self::listing_only`].
+    pub fn listed_namespace(&self) -> Option<&NamespaceName> {
+        self.namespace.as_ref()
+    }
+
     /// The same client for each manager alone, in the order of [`endpoints`](Self::endpoints).
     pub fn of_each(&self) -> impl Iterator<Item = Self> {
         self.endpoints()

@@ -16,7 +16,7 @@ from ._errors import Forbidden, NotFound, OutcomeUnknown, QuorateError, RolloutF
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
-from ._namespace import Prefix
+from ._namespace import AGENT_ID, Prefix
 from ._stream import Stream
 from ._threads import pause
 from ._wait import Deployment
@@ -142,7 +142,10 @@ class Client(Sender):
         return dict(self.api("GET", self._agent_path(name)))
 
     def _agent_path(self, name: str) -> str:
-        return f"agents/{segment(self._prefix.name_or_id(name))}"
+        path = f"agents/{segment(self._prefix.name_or_id(name))}"
+        if self._prefix.namespace and AGENT_ID.fullmatch(name):
+            self._prefix.require_own(f"the id {name}", self.api("GET", path)["name"])
+        return path
 
     def deploy(
         self,
@@ -250,6 +253,7 @@ class Client(Sender):
 
     def resume_emergency_stop(self, id: str) -> int:
         """Resumes the agents that an emergency stop paused, and returns their number."""
+        self._require_confined("an emergency stop")
         return int(self.api("POST", f"emergency-stops/{segment(id)}/resume")["resumed"])
 
     def namespaces(self) -> list[Object]:
@@ -373,5 +377,9 @@ class Client(Sender):
     def _change_dead_letters(self, verb: str, numbers: Sequence[int], all: bool, name: str | None) -> int:
         if all and name is None:
             self._require_confined("`all` without `name`")
+        for number in numbers if self._prefix.namespace else ():
+            # The call below skips a number that does not exist.
+            with suppress(NotFound):
+                self._prefix.require_own(f"dead letter {number}", self.api("GET", f"hub/dead-letters/{number}")["mailbox"])
         name = name and self._prefix.name(name)
         return int(self.api("POST", f"hub/dead-letters/{verb}", {"numbers": numbers, "all": all, "name": name})["count"])

@@ -36,7 +36,7 @@ EXIT_SECONDS = 5
 # The most bytes of the program's standard error that an exception carries.
 OUTPUT_BYTES = 64 << 10
 # These would override the client's cluster, or conflict with it.
-CLUSTER_VARIABLES = {f"QUORATE_{name}" for name in ("ENDPOINT", "CONTEXT", "DIR", "TOKEN", "TOKEN_FILE", "CA")}
+CLUSTER_VARIABLES = {f"QUORATE_{name}" for name in ("ENDPOINT", "CONTEXT", "DIR", "TOKEN", "TOKEN_FILE", "CA", "NAMESPACE")}
 
 Progress = Callable[[int, int], object]
 
@@ -134,12 +134,14 @@ def deploy_project(
         raise FileNotFoundError(f"cannot find `{program or 'quorate'}`: put the program on the PATH, or pass `program`")
     # An absolute path cannot be mistaken for an option.
     line = [found, "deploy", os.path.abspath(path), "-o", "json", *options]
+    # A release without namespaces rejects the flag. It would ignore the variable, and replace the agent without the prefix.
+    line += [f"--namespace={namespace}"] if namespace else []
     line += [f"--wait={math.ceil(wait)}s"] if wait else []
     line += ["--", *command] if command else []
     endpoints, token, ca = transport.access()
     env = {name: value for name, value in os.environ.items() if name not in CLUSTER_VARIABLES}
     # Other users of the machine can read a command line, but not an environment.
-    env |= {"QUORATE_ENDPOINT": ",".join(endpoints), "QUORATE_TOKEN": token, "QUORATE_NAMESPACE": namespace or ""}
+    env |= {"QUORATE_ENDPOINT": ",".join(endpoints), "QUORATE_TOKEN": token}
     with tempfile.NamedTemporaryFile(suffix=".pem") as ca_file, tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
         if ca:
             ca_file.write(ca)

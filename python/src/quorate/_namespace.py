@@ -64,6 +64,11 @@ class Prefix:
         name, slash, replica = rest.partition("/")
         return kind + colon + (self.topic(name) if kind == "topic" else self.name(name)) + slash + replica + at + key
 
+    def require_own(self, what: str, owner: str) -> None:
+        """Rejects an id or a number whose `owner`, a name or an address, is in another namespace."""
+        if self.address(owner) != owner:
+            raise ValueError(f'{what} ({owner}) is not in namespace {self.namespace}: use a client with `namespace=""`')
+
     def spec(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Returns a copy of a spec, with the prefix on its name and its references."""
         whole = dict(spec)

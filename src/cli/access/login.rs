@@ -11,7 +11,7 @@ use super::sso::sign_in::{self, SignInArgs};
 use crate::{
     cli::{
         CliError, Global,
-        args::prefix::Prefix,
+        args::prefix::{Prefix, uncovered},
         cluster::setup::invite,
         connection::{
             connect::Target,
@@ -268,6 +268,11 @@ pub(in crate::cli) async fn save_context(
         eprintln!(
             "note: the default namespace is {namespace}, so `web` means `{namespace}-web`; `quorate context set` changes that"
         );
+    } else if scope.len() > 1 {
+        eprintln!(
+            "note: the token has the namespaces {}; pass --namespace NAME, or set a default with `quorate context set`",
+            super::namespace::joined(&scope)
+        );
     }
     Ok((name, cluster))
 }
@@ -278,18 +283,11 @@ fn default_namespace(
     previous: Option<NamespaceName>,
     scope: &[NamespaceName],
 ) -> Result<Option<NamespaceName>, CliError> {
-    let is_covered = |name: &NamespaceName| scope.is_empty() || scope.contains(name);
     match (chosen.map(|prefix| prefix.namespace().cloned()), scope) {
-        (Some(Some(name)), _) if !is_covered(&name) => Err(CliError::usage(
-            format!("the token has no access to namespace {name}"),
-            format!(
-                "choose one of its namespaces: {}",
-                super::namespace::joined(scope)
-            ),
-        )),
-        (Some(chosen), _) => Ok(chosen),
+        (Some(Some(name)), _) => uncovered(&name, scope).map_or(Ok(Some(name)), Err),
+        (Some(None), _) => Ok(None),
         (None, [only]) => Ok(Some(only.clone())),
-        (None, _) => Ok(previous.filter(is_covered)),
+        (None, _) => Ok(previous.filter(|name| uncovered(name, scope).is_none())),
     }
 }
 

@@ -204,7 +204,7 @@ impl Meter {
 }
 
 /// Joins values with commas, or returns a dash if there are none.
-pub(super) fn joined<T: ToString>(values: &[T]) -> String {
+pub(in crate::cli) fn joined<T: ToString>(values: &[T]) -> String {
     let all: Vec<_> = values.iter().map(ToString::to_string).collect();
     or_dash(Some(all.join(",")).filter(|all| !all.is_empty()))
 }

@@ -65,7 +65,7 @@ pub enum DeadLetterCommand {
 pub struct DeadLetterArgs {
     /// Dead letter numbers, as shown by `quorate hub dead-letters ls`
     #[arg(value_name = "NUMBER")]
-    numbers: Vec<u64>,
+    pub(in crate::cli) numbers: Vec<u64>,
     /// Select all current dead letters
     #[arg(long)]
     pub(in crate::cli) all: bool,

@@ -52,6 +52,14 @@ impl CliError {
         }
     }
 
+    /// The same error, with the exit code of a token that does not permit the operation.
+    pub(in crate::cli) fn unauthorized(self) -> Self {
+        Self {
+            code: UNAUTHORIZED,
+            ..self
+        }
+    }
+
     /// Why a `put` was refused. With `--create`, a condition that fails means that the object exists.
     pub fn of_put(error: ClientError, create: bool, object: &str) -> Self {
         if !create || error.status() != Some(412) {
@@ -174,7 +182,7 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
             UNAUTHORIZED,
             Some("pass a valid token with --token-file or QUORATE_TOKEN, or run `quorate login`"),
         ),
-        (403, _) => (UNAUTHORIZED, Some("use a token with a more privileged role")),
+        (403, _) => (UNAUTHORIZED, None),
         (404, _) => (NOT_FOUND, None),
         (409, "already_exists") => (CONFLICT, Some("choose another name, or remove the old one first")),
         (409, "only_copy") => (

@@ -19,6 +19,7 @@ async fn namespaces_are_managed_and_prefix_names() {
     let shell = Shell::at(&cluster, 1);
     settings_are_changed_and_cleared(&shell).await;
     names_get_the_prefix(&shell, &cluster).await;
+    ids_stay_in_the_namespace(&shell).await;
     only_the_flag_scopes_a_token(&shell).await;
     a_login_has_a_default(&shell, &cluster).await;
     shell.says("namespace rm shop --yes", 4, "token").await;
@@ -70,13 +71,34 @@ async fn names_get_the_prefix(shell: &Shell, cluster: &Cluster) {
     assert_eq!(shell.ends("agent ls -q --namespace shop", 0).await, "shop-web\n");
     shell.says("namespace get shop", 0, "1/2").await;
     for line in [
-        "emergency stop --all --yes",
+        "emergency stop --all --yes --reason test",
         "hub send all x",
         "hub dead-letters purge --all --yes",
     ] {
         let line = format!("--namespace shop {line}");
         shell.says(&line, 2, "not limited to namespace shop").await;
     }
+}
+
+async fn ids_stay_in_the_namespace(shell: &Shell) {
+    let id_of = async |name: &str| shell.ends(&format!("agent get {name} -o jsonpath=.id"), 0).await;
+    let (own, other) = (id_of("shop-web").await, id_of("web").await);
+    let (own, other) = (own.trim(), other.trim());
+    shell.ends("hub inbox put ops", 0).await;
+    shell.ends("hub send inbox:ops x", 0).await;
+    shell.ends("hub inbox rm ops --yes", 0).await;
+    let number = shell.ends("hub dead-letters ls -q", 0).await;
+    for line in [
+        format!("agent rm {own} {other} --yes"),
+        format!("key rm {other}/1 --yes"),
+        format!("hub dead-letters purge {} --yes", number.trim()),
+    ] {
+        let line = format!("--namespace shop {line}");
+        shell.says(&line, 2, "not in namespace shop").await;
+    }
+    let line = format!("--namespace shop agent get {own}");
+    shell.says(&line, 0, "shop-web").await;
+    assert_eq!(shell.ends("hub dead-letters ls -q", 0).await, number);
 }
 
 async fn only_the_flag_scopes_a_token(shell: &Shell) {
@@ -127,6 +149,13 @@ async fn a_login_has_a_default(shell: &Shell, cluster: &Cluster) {
         "shop-web"
     );
     at_home("agent get web --no-namespace", 3).await;
+    for line in ["agent get web", "config put mode --value x"] {
+        let line = format!("{line} --token-file shop.token --namespace other");
+        let said = shell.ends(&line, 7).await;
+        assert!(said.contains("no access to namespace other"), "{said}");
+    }
+    let refusal = shell.ends("cluster health --token-file shop.token", 7).await;
+    assert!(!refusal.contains("role"), "{refusal}");
     at_home("context set --no-namespace", 0).await;
     at_home("agent get web", 3).await;
     let saved = fs::read_to_string(home.path().join(".config/quorate/contexts.toml")).unwrap();

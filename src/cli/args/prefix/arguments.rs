@@ -43,7 +43,7 @@ impl Prefix {
         }
         match self.add_to_command(command)? {
             Extent::Cluster => return Ok(client),
-            Extent::Namespace => {}
+            Extent::Namespace => self.check_ids(command, &client).await?,
             Extent::AllNamespaces(what) => {
                 // The managers confine a token that has only this namespace.
                 if client.identity().await?.namespaces != [namespace.clone()] {
@@ -98,7 +98,7 @@ impl Prefix {
                 self.add_to_each(args.object.as_mut_slice());
             }
             CliCommand::Migration(_) => {}
-            CliCommand::Emergency(EmergencyCommand::Stop(_)) => {
+            CliCommand::Emergency(EmergencyCommand::Stop(_) | EmergencyCommand::Resume { .. }) => {
                 return Ok(Extent::AllNamespaces("an emergency stop"));
             }
             CliCommand::AgentApi
@@ -139,45 +139,19 @@ impl Prefix {
     }
 
     fn add_to_agent(&self, verb: &mut AgentCommand) -> Result<(), CliError> {
-        let name = match verb {
+        self.add_to_each(agents_of(verb));
+        match verb {
             AgentCommand::Deploy { name, spec, .. } => {
                 spec.prefix = self.clone();
-                return self.add_to_optional(name);
+                self.add_to_optional(name)?;
             }
             AgentCommand::Run(run) => {
                 run.spec.prefix = self.clone();
-                return self.add_to_optional(&mut run.name);
+                self.add_to_optional(&mut run.name)?;
             }
-            AgentCommand::Update { change, spec, .. } => {
-                spec.prefix = self.clone();
-                std::slice::from_mut(&mut change.name)
-            }
-            AgentCommand::Scale { change, .. } | AgentCommand::Rollback { change, .. } => {
-                std::slice::from_mut(&mut change.name)
-            }
-            AgentCommand::Explain(which) | AgentCommand::History(which) => {
-                std::slice::from_mut(&mut which.name)
-            }
-            AgentCommand::Exec { exec, .. } => std::slice::from_mut(&mut exec.name),
-            AgentCommand::PortForward(forward) => std::slice::from_mut(&mut forward.name),
-            AgentCommand::Migrate(migrate) => std::slice::from_mut(&mut migrate.name),
-            AgentCommand::Checkpoint(
-                CheckpointCommand::Ls { name, .. }
-                | CheckpointCommand::Get { name, .. }
-                | CheckpointCommand::Put { name, .. }
-                | CheckpointCommand::Rm { name, .. },
-            ) => std::slice::from_mut(name),
-            AgentCommand::Logs(logs) => logs.name.as_mut_slice(),
-            AgentCommand::Get(names) => names.all.as_mut_slice(),
-            AgentCommand::Restart(changes)
-            | AgentCommand::Start(changes)
-            | AgentCommand::Stop(changes)
-            | AgentCommand::Pause(changes)
-            | AgentCommand::Resume(changes)
-            | AgentCommand::Rm { changes, .. } => changes.names.all.as_mut_slice(),
-            AgentCommand::Ls(_) => return Ok(()),
-        };
-        self.add_to_each(name);
+            AgentCommand::Update { spec, .. } => spec.prefix = self.clone(),
+            _ => {}
+        }
         Ok(())
     }
 
@@ -244,6 +218,34 @@ impl Prefix {
             }
             _ => Extent::Namespace,
         })
+    }
+}
+
+/// The names or ids of the existing agents that a command selects.
+pub(super) fn agents_of(verb: &mut AgentCommand) -> &mut [String] {
+    match verb {
+        AgentCommand::Update { change, .. }
+        | AgentCommand::Scale { change, .. }
+        | AgentCommand::Rollback { change, .. } => std::slice::from_mut(&mut change.name),
+        AgentCommand::Explain(which) | AgentCommand::History(which) => std::slice::from_mut(&mut which.name),
+        AgentCommand::Exec { exec, .. } => std::slice::from_mut(&mut exec.name),
+        AgentCommand::PortForward(forward) => std::slice::from_mut(&mut forward.name),
+        AgentCommand::Migrate(migrate) => std::slice::from_mut(&mut migrate.name),
+        AgentCommand::Checkpoint(
+            CheckpointCommand::Ls { name, .. }
+            | CheckpointCommand::Get { name, .. }
+            | CheckpointCommand::Put { name, .. }
+            | CheckpointCommand::Rm { name, .. },
+        ) => std::slice::from_mut(name),
+        AgentCommand::Logs(logs) => logs.name.as_mut_slice(),
+        AgentCommand::Get(names) => names.all.as_mut_slice(),
+        AgentCommand::Restart(changes)
+        | AgentCommand::Start(changes)
+        | AgentCommand::Stop(changes)
+        | AgentCommand::Pause(changes)
+        | AgentCommand::Resume(changes)
+        | AgentCommand::Rm { changes, .. } => changes.names.all.as_mut_slice(),
+        AgentCommand::Deploy { .. } | AgentCommand::Run(_) | AgentCommand::Ls(_) => &mut [],
     }
 }
 

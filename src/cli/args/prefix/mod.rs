@@ -5,6 +5,7 @@
 //! `_namespace.py`.
 
 mod arguments;
+mod ids;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,12 @@ use std::{fmt::Display, str::FromStr};
 use clap::Args;
 
 use crate::{
-    cli::{CliError, access::login::saved_context},
+    cli::{
+        CliError,
+        access::{login::saved_context, namespace::joined},
+        output::error::{NOT_FOUND, UNAUTHORIZED},
+    },
+    client::Client,
     model::{
         AgentId, Name, NamespaceName,
         hub::{Address, CLUSTER_TOKEN},
@@ -68,6 +74,28 @@ impl NamespaceArgs {
             },
         }
     }
+}
+
+/// The error for a namespace that a token's `scope` does not include, or `None` if the token covers it.
+pub(in crate::cli) fn uncovered(namespace: &NamespaceName, scope: &[NamespaceName]) -> Option<CliError> {
+    (!scope.is_empty() && !scope.contains(namespace)).then(|| {
+        CliError::usage(
+            format!("the token has no access to namespace {namespace}"),
+            format!("pass --namespace with one of its own: {}", joined(scope)),
+        )
+    })
+}
+
+/// Replaces the error of a command whose namespace the token does not cover, because the managers know only the prefixed names.
+pub(in crate::cli) async fn explain(failure: CliError, client: &Client) -> CliError {
+    if matches!(failure.exit_code(), NOT_FOUND | UNAUTHORIZED)
+        && let Some(namespace) = client.listed_namespace()
+        && let Ok(identity) = client.identity().await
+        && let Some(error) = uncovered(namespace, &identity.namespaces)
+    {
+        return error.unauthorized();
+    }
+    failure
 }
 
 /// Adds a namespace's prefix to names. Without a namespace, which is the default, it changes nothing.
