@@ -81,13 +81,14 @@ impl Claims {
         }
     }
 
-    /// Whether the JWT has the rule's issuer and audience.
+    /// Whether the JWT has the rule's issuer and audience. This runs for every rule before any rate limit, so it allocates nothing.
     pub fn is_addressed_to(&self, rule: &SsoRuleSpec) -> bool {
+        let is_audience = |value: &Value| value.as_str() == Some(rule.audience.as_str());
         self.text("iss") == Some(rule.issuer.as_str())
-            && self
-                .all("aud")
-                .iter()
-                .any(|audience| **audience == *rule.audience)
+            && match self.get("aud") {
+                Some(Value::Array(values)) => values.iter().any(is_audience),
+                value => value.is_some_and(is_audience),
+            }
     }
 
     /// Whether the rule accepts these claims.

@@ -57,6 +57,46 @@ class Jwts(GatewayTest):
                 redirect = self.issuer.authorize(client.stdout.readline().strip(), "alice")
                 self.assertEqual(client.communicate(f"{redirect}\n", timeout=PATIENCE)[0], "5\n", (audience, environment))
 
+    def test_a_user_cannot_list_the_a2a_tasks_of_another(self):
+        def send(user, path, body=None):
+            token = self.staff(sub=user) if user else self.token
+            return self.call(f"/a2a/{path}", "POST" if body else "GET", body, {"A2A-Version": "1.0"}, token=token)
+
+        def rpc(method, **params):
+            return {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+
+        def start(user):
+            message = {"messageId": user, "role": "ROLE_USER", "parts": [{"text": "task"}]}
+            return send(user, "rpc", rpc("SendMessage", message=message)).json["result"]["task"]
+
+        def ids(reply):
+            return {task["id"] for task in reply.json.get("result", reply.json)["tasks"]}
+
+        self.rule("a2a", "--audience gw --claim groups=staff --agent a2a")
+        self.addCleanup(self.cluster.cli, "sso", "rm", "a2a")
+        spec = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "expose": {"protocol": "a2a"}}
+        lists = [
+            ("rpc", rpc("ListTasks")),
+            ("rest/tasks",),
+            ("rest/t%61sks",),
+            ("rpc", json.dumps(rpc("ListTasks")).encode("utf-16")),
+        ]
+        self.cluster.deploy("a2a", **spec, env={"VERSION": "1"})
+        own, other = start("ada"), start("bob")
+        for request in lists:
+            self.assertEqual(ids(send(None, *request)), {own["id"], other["id"]})
+            refusal = send("ada", *request)
+            self.assertEqual((refusal.status, "`contextId`" in refusal.json.get("detail", "")), (403, True), request)
+        self.assertEqual(ids(send("ada", "rpc", rpc("ListTasks", contextId=own["contextId"]))), {own["id"]})
+        self.assertEqual(ids(send("ada", f"rest/tasks?contextId={own['contextId']}")), {own["id"]})
+        self.assertEqual(send("ada", f"rest/tasks/{own['id']}").json["id"], own["id"])
+
+        self.cluster.deploy("a2a", **spec, env={"VERSION": "2", "PER_CALLER": "1"})
+        own, other = start("ada"), start("bob")
+        for request in lists:
+            self.assertEqual(ids(send("ada", *request)), {own["id"]})
+        self.assertEqual(send("ada", f"rest/tasks/{other['id']}").status, 404)
+
     def test_metadata_follows_the_rules_and_not_the_agents(self):
         port = self.urls[0].rpartition(":")[2]
         for name in ("web", "web-missing"):
@@ -176,6 +216,10 @@ class Jwts(GatewayTest):
         jwt = self.issuer.jwt(aud="brief", sub="ada")
         with self.stream("/web/?ticks=1", token=jwt) as ticks:
             self.assertEqual(ticks.read(5), b"tick\n")
+            self.rule("brief", "--audience brief --claim sub=ada --agent web")
+            # Saving the same rule again ends no call. These ticks span several of the gateway's checks.
+            for _ in range(50):
+                self.assertEqual(ticks.read(5), b"tick\n")
             self.rule("brief", "--audience brief --claim sub=bob --agent web")
             self.assert_cut_off(ticks)
         self.assertEqual(self.call("/web/", token=jwt).status, 403)

@@ -5,6 +5,7 @@
 //! learns the owner of a context from the responses to messages.
 
 mod card;
+mod lists;
 mod owners;
 mod subject;
 
@@ -26,6 +27,7 @@ use self::{
 };
 use super::{
     Call,
+    access::Caller,
     balancer::{Pin, finishing, serving},
     forward::{AnsweredBy, ForwardError},
     rewrite,
@@ -49,9 +51,31 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         request.set_body(data.clone());
         (body, _buffered) = (data, Some(permit));
     }
-    let text = str::from_utf8(&body).unwrap_or_default();
-    let operation = Operation::of(&request.uri, text);
-    if let Operation::About(Subject::Task(_), probe) = &operation {
+    let operation = Operation::of(&request.uri, str::from_utf8(&body).unwrap_or_default());
+    let is_user = matches!(call.caller, Caller::Jwt(_));
+    if is_user {
+        rewrite::prepare(&mut request.headers);
+    }
+    let response = route(call, request, &body, &operation).await?;
+    if !is_user {
+        return Ok(response);
+    }
+    let context = match &operation {
+        Operation::About(Subject::Context(id), _) => Some(id.as_str()),
+        _ => None,
+    };
+    lists::check(call, response, context).await
+}
+
+/// Sends a request to the replica that has its task or context.
+async fn route(
+    call: &Call,
+    mut request: PublicRequest,
+    body: &Bytes,
+    operation: &Operation,
+) -> Result<Response, Problem> {
+    let text = str::from_utf8(body).unwrap_or_default();
+    if let Operation::About(Subject::Task(_), probe) = operation {
         let probes = finishing_processes(call).into_iter();
         let probes: Vec<_> = probes
             .map(|process| ask(call, question(&request, probe), process, probe))
@@ -68,7 +92,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
             }
         }
     }
-    let pin = match (call.keyed_replica(&request), &operation) {
+    let pin = match (call.keyed_replica(&request), operation) {
         (Some(pin), _) => pin,
         (None, Operation::About(subject, probe)) if call.agent.spec.replicas > 1 => {
             locate(call, &mut request, subject, probe).await?
@@ -79,7 +103,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         rewrite::prepare(&mut request.headers);
         return Ok(learn_context(call, call.forward(request, pin).await?));
     }
-    let Operation::Card { is_rpc } = operation else {
+    let &Operation::Card { is_rpc } = operation else {
         return Ok(call.forward(request, pin).await?);
     };
     rewrite::prepare(&mut request.headers);

@@ -222,7 +222,7 @@ impl Caller {
         let Self::Jwt(jwt) = self else { return false };
         let is_unchanged = |grant: &CallerGrant| {
             let rule = state.sso_rule(&grant.rule.name);
-            rule.is_some_and(|rule| rule.version == grant.rule.version)
+            rule.is_some_and(|rule| rule.version == grant.rule.version || rule.spec == grant.rule.spec)
         };
         let allows = |grant: &CallerGrant| grant.key.as_ref().is_none_or(&suffices);
         // A call in flight may rely on any of the rules, so all of them must still hold.

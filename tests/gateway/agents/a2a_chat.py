@@ -1,6 +1,7 @@
 """An A2A agent for versions 1.0 and 0.3, which counts the messages of each conversation in memory.
 
 It answers `task` with a task, and other texts with a message. For a path, it works on a task until that file exists.
+With `PER_CALLER`, each caller has tasks of its own.
 """
 
 import asyncio
@@ -47,10 +48,14 @@ class Chat(AgentExecutor):
         await TaskUpdater(event_queue, context.task_id, context.context_id).cancel()
 
 
-handler = DefaultRequestHandler(Chat(), InMemoryTaskStore(), CARD)
+store, headers = InMemoryTaskStore(), []
+if "PER_CALLER" in os.environ:
+    store = InMemoryTaskStore(owner_resolver=lambda context: context.state["headers"]["quorate-caller"])
+    headers = [("Vary", "Quorate-Caller")]
+handler = DefaultRequestHandler(Chat(), store, CARD)
 routes = [
     *create_agent_card_routes(CARD),
     *create_jsonrpc_routes(handler, "/rpc", enable_v0_3_compat=True),
     *create_rest_routes(handler, path_prefix="/rest"),
 ]
-uvicorn.run(Starlette(routes=routes), uds=os.environ["QUORATE_LISTEN_SOCKET"], log_level="warning")
+uvicorn.run(Starlette(routes=routes), uds=os.environ["QUORATE_LISTEN_SOCKET"], log_level="warning", headers=headers)
