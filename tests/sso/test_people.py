@@ -47,7 +47,7 @@ class People(SsoTest):
             # A linearizable read makes this manager apply the change.
             self.cluster.cli("--dir", str(self.cluster.directory), "--endpoint", self.cluster.endpoints[manager - 1], "sso", "ls")
         self.assertIn("the sign-in of context `work` was revoked, or its rule has changed", self.quorate("config ls", 7))
-        file = self.config / "quorate/contexts.toml"
+        file = self.config / "quorate/sign-ins.toml"
         file.write_text(re.sub(r"expires_at = \d+", "expires_at = 1000", file.read_text()))
         self.assertRegex(self.quorate("config ls", 7), r"context `work` expired at 1970.*\n.*quorate login --sso --context work")
 
@@ -63,6 +63,14 @@ class People(SsoTest):
         for _ in range(2):
             self.assertEqual(self.login("alice", "")["name"], "default-sso")
         self.quorate("--context default sso ls")
+
+    def test_the_contexts_file_has_only_the_fields_that_earlier_releases_accept(self) -> None:
+        self.login("alice", self.address)
+        fields = re.findall(r"(?m)^(?:(\w+) = |\[(.*)\]$)", (self.config / "quorate/contexts.toml").read_text())
+        self.assertEqual({"".join(one) for one in fields}, {"current", "contexts.default", "endpoints", "token", "ca", "cluster"})
+        self.quorate("config put farewell --value bye")
+        self.addCleanup(self.cluster.cli, "config", "rm", "shop-farewell")
+        self.assertIn("shop-farewell", self.cluster.cli("config", "ls", "-q").split())
 
     def test_stray_requests_do_not_end_the_wait(self) -> None:
         process, link = self.begin_login(self.address)

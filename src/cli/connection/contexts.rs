@@ -1,6 +1,7 @@
-//! Clusters that somebody has logged in to, each with its own token: `~/.config/quorate/contexts.toml`, for its owner only.
+//! Saved logins, in `~/.config/quorate/contexts.toml`, which only its owner can read.
 //!
-//! A context is a whole: managers, whom to believe that they are those, and the token for them.
+//! A context has a cluster's managers, its CA certificate and a token. Earlier releases reject a file with unknown fields, so the
+//! details of single sign-on are in `sign-ins.toml` beside it. A context also works without them.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +10,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::{
     cli::output::error::CliError,
@@ -17,18 +20,20 @@ use crate::{
     security::files::{self, Access},
 };
 
-/// What the file holds.
+const SIGN_INS_FILE: &str = "sign-ins.toml";
+
+/// The saved logins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::cli) struct Contexts {
-    /// The one that counts where nothing else is said.
+    /// The context that commands use by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<Name>,
     #[serde(default)]
     pub contexts: BTreeMap<Name, Login>,
 }
 
-/// One cluster, and who its owner is there.
+/// A cluster, and the user's token for it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::cli) struct Login {
@@ -43,7 +48,7 @@ pub(in crate::cli) struct Login {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// Set if the token comes from single sign-on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip)]
     pub sso: Option<SsoLogin>,
     /// The default namespace. It is written only if set, because earlier releases reject unknown fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,6 +66,28 @@ pub(in crate::cli) struct SsoLogin {
     pub client_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Whether the token is limited to namespaces.
+    pub is_scoped: bool,
+}
+
+/// An entry of `sign-ins.toml`.
+#[derive(Serialize, Deserialize)]
+struct SavedSignIn {
+    /// The default namespace of a scoped token. That of any other token stays in `contexts.toml`, because an earlier release
+    /// that ignored it would act on the objects outside the namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    namespace: Option<NamespaceName>,
+    #[serde(flatten)]
+    sso: SsoLogin,
+}
+
+/// By the hash of the token, so that an entry no longer applies once an earlier release has replaced the token.
+type SignIns = BTreeMap<String, SavedSignIn>;
+
+impl Login {
+    fn token_hash(&self) -> String {
+        HEXLOWER.encode(&Sha256::digest(&self.token)[..16])
+    }
 }
 
 impl std::fmt::Debug for Login {
@@ -71,9 +98,9 @@ impl std::fmt::Debug for Login {
     }
 }
 
-/// Where the file is; `None` for who has no home.
+/// The path of `contexts.toml`, or `None` if the user has no home directory.
 pub(in crate::cli) fn path(variable: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
-    // What is no whole path is to be passed over (XDG Base Directory Specification).
+    // A relative path is ignored (XDG Base Directory Specification).
     let whole = |name| {
         variable(name)
             .map(PathBuf::from)
@@ -101,7 +128,26 @@ impl Contexts {
             Err(error) => return Err(refused(error.to_string())),
         };
         // Only the message: the usual picture of the line might show a token.
-        toml::from_str(&text).map_err(|error| refused(error.message().to_owned()))
+        let mut all: Self = toml::from_str(&text).map_err(|error| refused(error.message().to_owned()))?;
+        let text = fs::File::open(path.with_file_name(SIGN_INS_FILE)).and_then(read_text);
+        let sign_ins: SignIns = toml::from_str(&text.unwrap_or_default()).unwrap_or_default();
+        for login in all.contexts.values_mut() {
+            if let Some(saved) = sign_ins.get(&login.token_hash()) {
+                login.sso = Some(saved.sso.clone());
+                login.namespace = login.namespace.take().or_else(|| saved.namespace.clone());
+            }
+        }
+        Ok(all)
+    }
+
+    /// Removes and returns the fields that belong in `sign-ins.toml`.
+    fn take_sign_ins(&mut self) -> SignIns {
+        let entries = self.contexts.values_mut().filter_map(|login| {
+            let sso = login.sso.take()?;
+            let namespace = login.namespace.take_if(|_| sso.is_scoped);
+            Some((login.token_hash(), SavedSignIn { namespace, sso }))
+        });
+        entries.collect()
     }
 
     /// Replaces the file.
@@ -115,11 +161,20 @@ impl Contexts {
                 "nothing was changed",
             )
         };
-        let text = toml::to_string(self).map_err(|error| refused(error.to_string()))?;
-        let dir = path.parent().unwrap_or(Path::new("."));
-        files::make_dir(dir)
-            .and_then(|()| files::write(path, text.as_bytes(), Access::Secret))
-            .map_err(|error| refused(crate::model::error_chain(&error)))
+        let save = |file: &Path, text: Result<String, toml::ser::Error>| {
+            let text = text.map_err(|error| refused(error.to_string()))?;
+            files::make_dir(path.parent().unwrap_or(Path::new(".")))
+                .and_then(|()| files::write(file, text.as_bytes(), Access::Secret))
+                .map_err(|error| refused(crate::model::error_chain(&error)))
+        };
+        // The previous contexts keep their entries, in case the process dies between the two writes.
+        let mut sign_ins = Self::read(path).unwrap_or_default().take_sign_ins();
+        let mut contexts = self.clone();
+        sign_ins.extend(contexts.take_sign_ins());
+        if !sign_ins.is_empty() {
+            save(&path.with_file_name(SIGN_INS_FILE), toml::to_string(&sign_ins))?;
+        }
+        save(path, toml::to_string(&contexts))
     }
 
     /// A context by name.
@@ -195,6 +250,37 @@ mod tests {
         assert!(all.get("prod.eu").is_ok());
         assert!(!format!("{all:?}").contains("secret"));
         assert!(all.get("staging").is_err());
+    }
+
+    #[test]
+    fn the_details_of_a_sign_in_are_saved_separately_for_its_token() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("contexts.toml");
+        for is_scoped in [false, true] {
+            let login = Login {
+                endpoints: Vec::new(),
+                token: "qat_first".into(),
+                ca: None,
+                cluster: None,
+                sso: Some(SsoLogin {
+                    is_scoped,
+                    ..SsoLogin::default()
+                }),
+                namespace: Some("shop".parse().unwrap()),
+            };
+            let all = Contexts {
+                current: None,
+                contexts: [("work".parse().unwrap(), login)].into(),
+            };
+            all.write(&path).unwrap();
+            assert_eq!(Contexts::read(&path).unwrap(), all);
+            let text = fs::read_to_string(&path).unwrap();
+            assert_eq!((text.contains("sso"), text.contains("shop")), (false, !is_scoped));
+        }
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(&path, text.replace("qat_first", "qat_second")).unwrap();
+        let replaced = Contexts::read(&path).unwrap().get("work").unwrap().clone();
+        assert_eq!((replaced.sso, replaced.namespace), (None, None));
     }
 
     #[test]

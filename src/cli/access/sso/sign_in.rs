@@ -74,14 +74,10 @@ pub(in crate::cli) async fn run(
         Some(path) => Some(input::text(path, "a JWT")?),
         None => github_jwt(args.audience.as_deref().unwrap_or(DEFAULT_AUDIENCE)).await?,
     };
-    let (created, sso) = match jwt {
+    let (created, mut sso) = match jwt {
         Some(jwt) => {
             let created = exchange(&client, jwt, args.rule.clone()).await?;
-            let sso = SsoLogin {
-                expires_at: created.expires_at,
-                ..SsoLogin::default()
-            };
-            (created, sso)
+            (created, SsoLogin::default())
         }
         None => {
             let previous = name.as_ref().or(target.context.as_ref()).and_then(saved_context);
@@ -89,6 +85,8 @@ pub(in crate::cli) async fn run(
             Box::pin(with_browser(&client, args, previous)).await?
         }
     };
+    sso.expires_at = created.expires_at;
+    sso.is_scoped = !created.namespaces.is_empty();
     target.token = Some(created.token.clone());
     let client = global.client(&target)?;
     let (name, cluster) = save_context(&client, target, name, true, Some(sso), prefix).await?;
@@ -155,10 +153,10 @@ async fn with_browser(
     redirect.finish(signed_in.is_ok()).await;
     let created = signed_in?;
     let sso = SsoLogin {
-        expires_at: created.expires_at,
         issuer: Some(provider.issuer.clone()),
         client_id: Some(provider.client_id.clone()),
         port,
+        ..SsoLogin::default()
     };
     Ok((created, sso))
 }
