@@ -7,9 +7,9 @@ use quorate::dev::docker::docker;
 use super::Fixture;
 
 /// A project whose image has the `VOLUME` /app/data. Its volumes have its name in theirs, and are removed afterwards.
-struct Project {
-    name: String,
-    dir: PathBuf,
+pub(super) struct Project {
+    pub(super) name: String,
+    pub(super) dir: PathBuf,
 }
 
 impl Drop for Project {
@@ -29,7 +29,7 @@ impl Drop for Project {
 
 impl Project {
     /// It comes first, so that it is dropped after the containers are removed.
-    async fn start() -> (Self, Fixture) {
+    pub(super) async fn start() -> (Self, Fixture) {
         let (fixture, name) = (Fixture::new().await, format!("p{:08x}", rand::random::<u32>()));
         let Fixture { stage, label, .. } = &fixture;
         let policy = format!("--engine local --max 6 --network host --label {label} --allow *");
@@ -56,7 +56,7 @@ CMD ["sh", "-c", "echo $WORD >> data/a.db; echo has $(cat data/a.db); exec sleep
         (project, fixture)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         let path = self.dir.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
