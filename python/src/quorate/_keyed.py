@@ -44,7 +44,7 @@ class Read:
     query: Mapping[str, str]
     """The parameters of the URL. A repeated one has its last value."""
     headers: Mapping[str, str]
-    """The request's headers, with names in lower case. `quorate-caller` names the caller's token."""
+    """The request's headers, with names in lower case. `quorate-caller` names the caller's token or JWT subject."""
 
 
 class Effects:

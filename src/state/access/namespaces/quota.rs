@@ -77,7 +77,8 @@ impl State {
             let is_earlier = before == 0 && new.replicas <= old.replicas;
             if limit.is_some() && after == 0 && !is_earlier {
                 return Err(Rejection::Quota(format!(
-                    "namespace `{name}` has the quota `{field}`, so agent `{}` must set `resources.{field}`",
+                    "namespace `{name}` has the quota `{field}`, so agent `{}` must set `resources.{field}` (`--cpu` \
+                     or `--memory` on the command line)",
                     spec.name
                 )));
             }
