@@ -78,7 +78,10 @@ mod tests {
             hash: shown.hash(),
             expires_at: None,
             version: 1,
-            scope: None, namespaces: Default::default(), logs: false, identity: None,
+            scope: None,
+            namespaces: Default::default(),
+            logs: false,
+            identity: None,
         });
         assert!(verified.find(&of(&shown)).is_none());
         verified.keep(of(&shown), Arc::clone(&token));

@@ -19,7 +19,9 @@ use crate::{
         openapi::parameters::{Fresh, Keyed, Paged},
         request::resource::{self, Named, Resource},
     },
-    api_types::{CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, ScopedTokenRequest, TokenView},
+    api_types::{
+        CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, ScopedTokenRequest, TokenView,
+    },
     command::{ClusterCommand, Command, Outcome, Precondition},
     http::{Code, Problem, precondition},
     model::{

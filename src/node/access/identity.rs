@@ -291,7 +291,10 @@ pub(in crate::node) fn stored_admin(token: KnownToken) -> Token {
         hash: token.hash,
         expires_at: None,
         version: 0,
-        scope: None, namespaces: Default::default(), logs: false, identity: None,
+        scope: None,
+        namespaces: Default::default(),
+        logs: false,
+        identity: None,
     }
 }
 
