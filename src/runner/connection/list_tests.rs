@@ -97,8 +97,11 @@ fn send_ahead(to: &mut IncomingList, list: &[Assignment], version: Revision, ext
         InputKey::Config(format!("c{extra}").parse().unwrap()),
         "value".into(),
     );
-    to.input(key, (version % 4 > 0).then_some(InputValue { version, bytes }))
-        .unwrap();
+    to.input(
+        key,
+        (!version.is_multiple_of(4)).then_some(InputValue { version, bytes }),
+    )
+    .unwrap();
     let checkpoint = Checkpoint {
         version,
         blob: Blob {
