@@ -174,7 +174,7 @@ async fn a_volume_that_its_program_has_emptied_is_not_seeded_again() {
     let exec = async |line: &str| stage.ok(&format!("agent exec {name}-web -- {line}")).await;
     apply("one").await;
     assert_eq!(exec("cat /uploads/list").await, "shipped\n");
-    exec("find /uploads -mindepth 1 -delete").await;
+    exec("find /uploads -type f -exec rm {} +").await;
     apply("two").await;
     assert_eq!(exec("cat /settings").await, "two");
     assert_eq!(exec("ls -A /uploads").await, "");
