@@ -113,11 +113,17 @@ class WorkerTest(CommandLineTest):
     def stop_all(self) -> None:
         for name in list(self.processes):
             self.kill(name)
-        if containers := docker("ps", "--all", "--quiet", "--filter", f"label={self.label}").split():
-            docker("rm", "--force", "--volumes", *containers)
+        until("the containers are removed", self.remove_containers)
         for image in docker("images", "--quiet", "--filter", f"label={self.label}").split():
             with suppress(AssertionError):
                 docker("rmi", "--force", image)
+
+    def remove_containers(self) -> bool:
+        """Returns whether none was left. Docker rejects the removal of a container that a pool is removing already."""
+        if containers := docker("ps", "--all", "--quiet", "--filter", f"label={self.label}").split():
+            with suppress(AssertionError):
+                docker("rm", "--force", "--volumes", *containers)
+        return not containers
 
     def spawn(self, name: str, *args: str) -> None:
         line = [PROGRAM, *args, "--name", name, "--data-dir", str(self.home / name), "--die-with", str(os.getpid())]
