@@ -31,6 +31,8 @@ class People(SsoTest):
             self.assertTrue(record["token_name"].startswith("alice-example-org-"), record)
             self.assertEqual(record["role"], "operator")
             self.assertIn("alice@example.org", json.dumps(record))
+        by_alice = self.get("audit?identity=alice@example.org")["items"]
+        self.assertEqual({record["identity"]["name"] for record in by_alice}, {"alice@example.org"})
 
     def test_a_member_of_two_teams_gets_both_or_chooses_one(self) -> None:
         self.assertEqual(self.login("bob", self.address)["namespaces"], ["blog", "shop"])

@@ -37,6 +37,7 @@ use crate::{
 
 const ASKED: &[&str] = &[
     "consistency",
+    "identity",
     "min_revision",
     "limit",
     "continue",
@@ -87,8 +88,9 @@ impl Operations {
 #[utoipa::path(get, path = "/api/v1/audit", tag = "cluster",
     operation_id = "audit.list", security(("token" = ["admin"])),
     params(
-        ("token" = Option<String>, Query, description = "only changes made with the API token that has this name or id, or by \
-            the person or job with this name or subject, or denied requests from this container's runner"),
+        ("token" = Option<Name>, Query, description = "only changes made with the API token that has this name or id, or by \
+            the person or job with this name, or denied requests from this container's runner"),
+        ("identity" = Option<String>, Query, description = "only changes made by the person or job with this name or subject"),
         ("object" = Option<Name>, Query, description = "only changes to the object with this name or id"),
         ("operation" = Option<String>, Query, description = "only this operation, such as `tokens.revoke`, or this group of \
             operations, such as `tokens`",
@@ -104,7 +106,8 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     let params = call.params(ASKED)?;
     let paging = Paging::of(&params)?;
     let filter = AuditFilter {
-        token: params.get("token").map(str::to_owned),
+        token: params.parse("token", "a name or an id")?,
+        identity: params.get("identity").map(str::to_owned),
         object: params.parse("object", "a name or an id")?,
         operation: params.parse("operation", "an operation such as `tokens.revoke`")?,
         text: TextFilter::of(&params)?,
@@ -144,7 +147,8 @@ fn page(
 
 /// Selects the records that a request returns.
 struct AuditFilter {
-    token: Option<String>,
+    token: Option<Name>,
+    identity: Option<String>,
     object: Option<Name>,
     operation: Option<Operations>,
     text: TextFilter,
@@ -154,6 +158,7 @@ impl AuditFilter {
     /// `alias` is the name of the object, if the filter has its id.
     fn accepts(&self, record: &AuditView, alias: Option<&Name>) -> bool {
         self.token.as_ref().is_none_or(|token| is_by(record, token))
+            && self.identity.as_ref().is_none_or(|one| has_identity(record, one))
             && self
                 .object
                 .as_ref()
@@ -191,10 +196,12 @@ fn is_by(record: &AuditView, wanted: &str) -> bool {
         .flatten()
         .any(|name| name.as_str() == wanted)
         || ids.into_iter().flatten().any(|id| id == wanted)
-        || record
-            .identity
-            .as_ref()
-            .is_some_and(|one| one.name == wanted || one.subject == wanted)
+        || has_identity(record, wanted)
+}
+
+fn has_identity(record: &AuditView, wanted: &str) -> bool {
+    let identity = record.identity.as_ref();
+    identity.is_some_and(|one| one.name == wanted || one.subject == wanted)
 }
 
 /// The name of the agent, container or engine with this id.

@@ -64,7 +64,7 @@ impl Page {
 /// Which records of the audit are wanted.
 #[derive(Debug, Clone, Default)]
 pub struct AuditFilter {
-    /// Only those of the API token with this name or id.
+    /// Only those of the API token with this name or id, or of the person or job with this name or subject.
     pub token: Option<String>,
     /// Only those about the object with this name or id.
     pub object: Option<String>,
@@ -74,8 +74,15 @@ pub struct AuditFilter {
 
 impl AuditFilter {
     pub(in crate::client) fn on(&self, request: Outgoing) -> Outgoing {
+        // An email address or a JWT's subject is not a valid name, and has a parameter of its own.
+        let is_name = |by: &String| by.parse::<crate::model::Name>().is_ok();
+        let by = if self.token.iter().all(is_name) {
+            "token"
+        } else {
+            "identity"
+        };
         request
-            .query("token", self.token.as_ref())
+            .query(by, self.token.as_ref())
             .query("object", self.object.as_ref())
             .query("operation", self.operation.as_ref())
     }
