@@ -5,6 +5,8 @@ import ipaddress
 import schemathesis
 from schemathesis import GenerationMode
 
+RESERVED_NAMESPACES = ("a", "cluster", "quorate")
+
 
 def is_network(text):
     try:
@@ -40,7 +42,8 @@ def goes_together(operation, body):
     if operation == "settings.change":
         return body.get("set", {}) in ({}, {"gateway.max_rate": "500"}) and set(body.get("unset", [])) <= {"gateway.wait"}
     if operation == "tokens.create":
-        return body["role"] != "caller"
+        may_be_scoped = body["role"] in ("operator", "viewer") or not body.get("namespaces")
+        return body["role"] != "caller" and may_be_scoped and not (body["role"] == "agent" and body.get("logs"))
     if operation == "gateway.create_token":
         keys = body.get("keys", [])
         is_key = [0 < len(one.partition("@")[2].encode()) <= 256 for one in keys]
@@ -76,6 +79,8 @@ def filter_case(context, case):
     # A state belongs to a key or to a replica, and a key is limited in bytes, not in characters.
     if operation.startswith("keys.") and "key" in query and ("replica" in query or len(str(query["key"]).encode()) > 256):
         return False
+    if operation == "namespaces.put" and case.path_parameters["name"] in RESERVED_NAMESPACES:
+        return False
     if pages or conditions or is_foreign or has_fractions(body):
         return False
     return goes_together(operation, body)
@@ -98,6 +103,8 @@ def before_call(context, case, kwargs):
     selection = case.body.get("containers", case.body) if isinstance(case.body, dict) else None
     if is_valid(case) and isinstance(selection, dict) and selection.get("selector"):
         selection["selector"] = "zone=a"
+    if is_valid(case) and isinstance(selection, str) and selection:
+        case.body = {**case.body, "containers": "zone=a"}
     for name in ("If-Match", "If-None-Match"):
         tag = (case.headers or {}).get(name)
         if is_valid(case) and tag is not None and tag.isdigit():
