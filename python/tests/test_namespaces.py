@@ -13,7 +13,7 @@ STAGING = Prefix("staging")
 
 
 class Rule(unittest.TestCase):
-    def test_it_is_idempotent_and_spares_ids_and_the_cluster(self):
+    def test_it_is_idempotent_and_spares_ids_and_the_cluster(self) -> None:
         for rule, short, full in [
             (Prefix.name, "web", "staging-web"),
             (Prefix.name, "staging.key", "staging.key"),
@@ -33,7 +33,7 @@ class Rule(unittest.TestCase):
             self.assertEqual([rule(STAGING, short), rule(STAGING, full), rule(Prefix(), short)], [full, full, short])
         self.assertRaisesRegex(ValueError, "not a namespace name", Prefix, "a-b")
 
-    def test_a_spec_is_copied_with_its_references(self):
+    def test_a_spec_is_copied_with_its_references(self) -> None:
         spec = {
             "name": "web",
             "secrets": [{"name": "db"}],
@@ -54,14 +54,14 @@ class Rule(unittest.TestCase):
         self.assertEqual(STAGING.spec(spec), expected)
         self.assertEqual(json.dumps(spec), before)
 
-    def test_a_readdressed_message_keeps_its_id_and_payload(self):
+    def test_a_readdressed_message_keeps_its_id_and_payload(self) -> None:
         message = Outgoing('web@"x"', {"to": "web"})
         changed = json.loads(message._addressed(STAGING.address).json)
         self.assertEqual(changed, {**json.loads(message.json), "to": 'staging-web@"x"'})
 
 
 class WithCluster(unittest.TestCase):
-    def test_two_namespaces_use_the_same_names(self):
+    def test_two_namespaces_use_the_same_names(self) -> None:
         cluster = Cluster("--no-adopt")
         self.addCleanup(cluster.close)
         admin, clients = cluster.client, {}
