@@ -20,7 +20,7 @@ use super::{
     cluster::{clocks::TOGETHER, vitals::Noted},
     error::{MembershipError, ProposeError, ReadError},
     metrics::ConsensusMetrics,
-    storage::tables::TableWatches,
+    storage::{replay_cost::ReplayCost, tables::TableWatches},
 };
 use crate::{
     command::{Command, IdempotencyKey, Principal, Proposal, Reply},
@@ -151,6 +151,7 @@ pub(super) struct Shared {
     pub revision: AtomicU64,
     /// What [`State::bytes`] was of the state in the last snapshot.
     pub in_snapshot: AtomicU64,
+    pub replay_cost: ReplayCost,
     pub tables: TableWatches,
     pub metrics: ConsensusMetrics,
     pub noted: Noted,

@@ -2,6 +2,7 @@
 
 pub(super) mod durable;
 pub(super) mod pressure;
+pub(super) mod replay_cost;
 pub(super) mod snapshot_scheduler;
 pub(super) mod state_machine;
 pub(super) mod tables;

@@ -14,7 +14,9 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
+use tokio::time::Instant;
 
+use super::replay_cost::SnapshotStart;
 use crate::{
     command::{Outcome, Reply},
     consensus::{
@@ -98,13 +100,15 @@ impl StateMachine {
         };
         if let Some(file) = machine.files.snapshots.latest() {
             let meta = decode_meta(&file)?;
-            machine.restore(&meta, read_state(&file)?);
+            let start = machine.shared.replay_cost.start_snapshot();
+            machine.restore(&meta, read_state(&file)?, start);
             planted!(ApplySkipsAnEntryAfterRestart => machine.applied.iter_mut().for_each(|id| id.index += 1););
         }
         Ok(machine)
     }
 
-    fn restore(&mut self, meta: &SnapshotMeta, state: State) {
+    fn restore(&mut self, meta: &SnapshotMeta, state: State, start: SnapshotStart) {
+        self.shared.replay_cost.finish_snapshot(start);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.shared.in_snapshot.store(state.bytes(), Ordering::Relaxed);
@@ -125,6 +129,7 @@ impl StateMachine {
         failpoint!("apply");
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(chunk.len());
         let mut current = self.shared.lock();
+        let began = Instant::now();
         let (before, was_v2) = (*current.tables(), current.is_v2());
         for (entry, responder) in chunk.drain(..) {
             self.applied = Some(entry.log_id);
@@ -137,6 +142,7 @@ impl StateMachine {
         }
         let became_v2 = !was_v2 && current.is_v2();
         drop(current);
+        self.shared.replay_cost.add(began.elapsed());
         if became_v2 {
             self.files.log.enable_journal();
         }
@@ -240,6 +246,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
+            start: self.shared.replay_cost.start_snapshot(),
             state: self.shared.lock().clone(),
             meta: SnapshotMeta {
                 last_log_id: self.applied,
@@ -256,12 +263,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
         failpoint!("snapshot-accepted");
+        let start = self.shared.replay_cost.start_snapshot();
         let from = snapshot.clone();
         let read = blocking(move || read_state(&from)).await?;
         let state = read.map_err(|error| self.end_if_newer(error))?;
         self.files.keep(snapshot).await?;
         failpoint!("snapshot-kept");
-        self.restore(meta, state);
+        self.restore(meta, state, start);
         failpoint!("snapshot-installed");
         Ok(())
     }
@@ -280,6 +288,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// Writes one version of the state to a file, beside apply.
 #[derive(Debug)]
 pub(in crate::consensus) struct Builder {
+    start: SnapshotStart,
     state: State,
     meta: SnapshotMeta,
     files: SnapshotFiles,
@@ -294,6 +303,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         self.shared
             .in_snapshot
             .store(self.state.bytes(), Ordering::Relaxed);
+        self.shared.replay_cost.finish_snapshot(self.start);
         failpoint!("snapshot-built");
         Ok(Snapshot {
             meta: self.meta.clone(),

@@ -1,8 +1,8 @@
-//! When a snapshot is made, and what of the log goes then.
+//! Decides when to write a snapshot, and how much of the log to purge afterwards.
 //!
-//! One is due after so many entries, or when the log holds many bytes: with the largest configs so many entries could be
-//! 50 GiB of log, of which sled holds every row in memory. Behind the snapshot raft drops all but the newest entries by
-//! their number; where they hold many bytes, all but the newest part of them goes here.
+//! A snapshot is due after a number of entries, when a [replay would be slow](super::replay_cost), or when the log is large.
+//! With the largest configs, that number of entries could be 50 GiB, and sled caches every row. After a snapshot, Raft keeps a
+//! fixed number of entries. If those are large, this module purges all but the newest of them.
 //!
 //! A log that has stopped growing has a lower limit, so an idle manager releases that memory and restarts quickly.
 //!
@@ -58,6 +58,8 @@ struct LogStatus {
     applied: Option<Revision>,
     /// The number of entries between two snapshots.
     every: u64,
+    /// Whether the time to replay the log justifies a snapshot.
+    is_slow_to_replay: bool,
     /// Whether a snapshot fits on the disk.
     fits: bool,
     /// Whether another manager is receiving the latest snapshot, or has just received it.
@@ -98,7 +100,7 @@ impl LogStatus {
             Some(last) if self.covered.is_some_and(|covered| covered >= last) => Step::Purge(last),
             Some(_) if self.bytes > self.bound.saturating_mul(2) => Step::SnapshotNow,
             Some(_) => Step::Snapshot,
-            None if since >= self.every => Step::Snapshot,
+            None if since >= self.every || (self.is_slow_to_replay && since > 0) => Step::Snapshot,
             None => Step::Nothing,
         }
     }
@@ -149,6 +151,7 @@ fn look(core: &Core, every: u64, growth: &mut Growth) -> LogStatus {
         covered,
         applied: metrics.last_applied.as_ref().map(|id| id.index),
         every,
+        is_slow_to_replay: core.shared.replay_cost.is_snapshot_due(),
         fits: core.rooms.takes_snapshot(),
         is_taken: followers.values().any(|one| one.healthy && takes_it(one.matched)),
     }
@@ -211,6 +214,7 @@ mod tests {
             covered,
             applied: Some(applied),
             every: 100,
+            is_slow_to_replay: false,
             fits: true,
             is_taken: false,
         };
@@ -256,6 +260,7 @@ mod tests {
                 covered,
                 applied: Some(9),
                 every: 100,
+                is_slow_to_replay: false,
                 fits: true,
                 is_taken,
             };

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use super::*;
 use crate::{
     command::{AgentCommand, Principal},
+    consensus::storage::replay_cost::MAX_REPLAY,
     model::{AgentId, AgentSpec, ContainerId},
 };
 
@@ -42,6 +43,16 @@ async fn large_values_make_a_snapshot_due_and_the_log_is_cut() {
     let dir = one.stop(&net).await;
     let again = Manager::start(&net, 1, 101, dir, BootstrapMode::Form([(1, info(1))].into())).await;
     assert_eq!(again.get("k7").await.as_deref(), Some(value.as_str()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_log_that_is_slow_to_replay_gets_a_snapshot() {
+    let (net, dir) = (Net::default(), Arc::new(TempDir::new().unwrap()));
+    let one = Manager::start(&net, 1, 101, dir, BootstrapMode::Form([(1, info(1))].into())).await;
+    one.put("key", "value").await.unwrap();
+    let core = &one.running.core;
+    core.shared.replay_cost.add(MAX_REPLAY);
+    eventually("a snapshot is written", || core.snapshots.latest().is_some()).await;
 }
 
 /// An agent whose spec takes about so many bytes.
