@@ -275,8 +275,13 @@ pub(super) fn not_removed(agent: &Agent) -> Result<(), Rejection> {
 }
 
 impl Index {
-    pub(in crate::state) fn note_agent(&mut self, agent: &Agent) {
+    fn note_agent(&mut self, agent: &Agent) {
         self.agent_names.insert(agent.spec.name.clone(), agent.id);
+        self.note_agent_except_name(agent);
+    }
+
+    /// A rebuild of the index inserts the names separately, in their own order.
+    pub(in crate::state) fn note_agent_except_name(&mut self, agent: &Agent) {
         if agent.spec.expose.is_some() {
             self.exposed.insert(agent.spec.name.clone(), agent.id);
         }

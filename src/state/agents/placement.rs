@@ -314,7 +314,8 @@ impl State {
 
     /// The placement under which a replica acts.
     pub fn active(&self, replica: ReplicaId) -> Option<&Arc<Placement>> {
-        active(replica, &self.placements, &self.index.by_replica)
+        self.placements_of_replica(replica)
+            .find(|placement| placement.role == PlacementRole::Active)
     }
 
     /// The placements in a container, by id.
@@ -342,15 +343,6 @@ pub(in crate::state) fn of_replica<'a>(
     ids.filter_map(|id| placements.get(id))
 }
 
-/// The placement under which a replica acts.
-pub(in crate::state) fn active<'a>(
-    replica: ReplicaId,
-    placements: &'a Placements,
-    by_replica: &'a ByReplica,
-) -> Option<&'a Arc<Placement>> {
-    of_replica(replica, placements, by_replica).find(|placement| placement.role == PlacementRole::Active)
-}
-
 fn leaving(known: &Placement, reason: &str) -> Placement {
     Placement {
         state: AgentState::Stopping,
@@ -369,7 +361,10 @@ impl Index {
     }
 
     fn is_placed(&self, agent: AgentId) -> bool {
-        self.of_agent(agent).next().is_some()
+        // Unlike a range, this does not allocate.
+        let first = (ReplicaId { agent, ordinal: 0 }, PlacementId(0));
+        let next = self.by_replica.get_next(&first);
+        next.is_some_and(|(replica, _)| replica.agent == agent)
     }
 
     pub(in crate::state) fn note_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {

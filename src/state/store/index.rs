@@ -1,4 +1,4 @@
-//! What can be computed from the tables. It is kept in step with each change, left out of snapshots, and made anew from them.
+//! The indexes of the tables. Each change updates them. They are not in snapshots, and are rebuilt when one is loaded.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,12 @@ use super::journal::Journal;
 use crate::{
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, HostName, InputKey, JoinTokenId, MigrationId,
-        Name, NamespaceName, PlacementId, ReplicaId, Resources, Timestamp,
+        Name, NamespaceName, PlacementId, PlacementRole, ReplicaId, Resources, Timestamp,
     },
     state::{
         ByState, State,
         access::namespaces::Holdings,
-        agents::{
-            placement::{self, ByReplica},
-            replica,
-            shared_memory::SharedMemory,
-            sleep::SleepIndex,
-        },
+        agents::{placement::ByReplica, replica, shared_memory::SharedMemory, sleep::SleepIndex},
         hub::HubIndex,
         migrations::drain_index::DrainIndex,
     },
@@ -113,23 +108,7 @@ impl State {
             index.note_container(container);
             index.by_state.note_container(container.state);
         }
-        for placement in self.placements.values() {
-            index.note_placement(placement, self.holding(placement).as_deref());
-        }
-        for agent in self.agents.values() {
-            index.note_agent(agent);
-            if self.holds.get(&agent.id).is_some_and(|hold| hold.is_due(agent)) {
-                index.due_holds.insert(agent.id);
-            }
-            for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
-                let active = placement::active(id, &self.placements, &index.by_replica).cloned();
-                let active = active.as_deref();
-                index
-                    .by_state
-                    .note_replica(replica::state_of(agent, id, replica, active));
-                index.note_replica(id, Some(agent), active);
-            }
-        }
+        self.index_agents(&mut index);
         for (id, engine) in &self.engines {
             index.engine_names.insert(engine.name.clone(), *id);
         }
@@ -148,5 +127,41 @@ impl State {
         self.index_hub(&mut index);
         index.namespaces = self.count_holdings(self.namespaces.keys(), &index.agent_names);
         index
+    }
+
+    /// Indexes the agents and their placements in key order. Ids are random, so with any other order each lookup and each
+    /// insertion in a large state misses the processor's caches.
+    fn index_agents(&self, index: &mut Index) {
+        let mut placements: Vec<_> = self
+            .placements
+            .values()
+            .map(|one| (one.replica, &**one))
+            .collect();
+        placements.sort_unstable_by_key(|(replica, _)| *replica);
+        let mut placements = placements.into_iter().peekable();
+        let mut names = Vec::with_capacity(self.agents.len());
+        for agent in self.agents.values() {
+            names.push((agent.spec.name.clone(), agent.id));
+            index.note_agent_except_name(agent);
+            if self.holds.get(&agent.id).is_some_and(|hold| hold.is_due(agent)) {
+                index.due_holds.insert(agent.id);
+            }
+            for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
+                let mut active = None;
+                while let Some((owner, placement)) = placements.next_if(|(owner, _)| *owner <= id) {
+                    index.note_placement(placement, self.holding(placement).as_deref());
+                    if owner == id && placement.role == PlacementRole::Active {
+                        active = Some(placement);
+                    }
+                }
+                let state = replica::state_of(agent, id, replica, active);
+                index.by_state.note_replica(state);
+                index.note_replica(id, Some(agent), active);
+            }
+        }
+        // Only a state that violates the invariants has placements without a replica.
+        placements.for_each(|(_, one)| index.note_placement(one, self.holding(one).as_deref()));
+        names.sort_unstable();
+        index.agent_names = names.into_iter().collect();
     }
 }
