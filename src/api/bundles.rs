@@ -1,7 +1,7 @@
 //! `/api/v1/bundles/{sha256}`: upload, inspect and download bundles. Like an agent's logs, its code is hidden from viewers.
 //!
-//! For a token that is limited to namespaces, a bundle exists only as far as its scope has sent the bytes. Parts that are stored
-//! already are compared and not stored again.
+//! For a token that is limited to namespaces, a bundle exists only as far as its scope has sent the bytes. Its parts are staged
+//! under a private id until the digest is verified, so the responses do not depend on the bundles of other namespaces.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,6 @@ use axum::{
 };
 use bytes::Bytes;
 use futures::TryStreamExt;
-use subtle::ConstantTimeEq;
 
 use super::{
     App, Routes,
@@ -24,7 +23,7 @@ use crate::{
     blobs::{BlobError, Uploader},
     command::{BundleCommand, Command, Principal, Rejection},
     http::{Code, Problem, body, params::refused, precondition},
-    model::{Agent, Blob, BundleId, MAX_BUNDLE_BYTES, Scope, digest::Digest},
+    model::{Agent, Blob, BlobId, BundleId, MAX_BUNDLE_BYTES, Scope, digest::Digest},
     security::Action,
     state,
 };
@@ -50,12 +49,29 @@ fn is_used_in(state: &state::State, scope: &Scope, id: BundleId) -> bool {
         && (scope.is_cluster() || state.agents_in(scope, None).any(|agent| uses(agent)))
 }
 
+/// The id under which a scope's incomplete upload is stored. It is the bundle's own id if the scope has access to it anyway.
+fn staging_id(state: &state::State, scope: &Scope, id: BundleId) -> BundleId {
+    if scope.is_cluster() || is_used_in(state, scope, id) {
+        return id;
+    }
+    let mut digest = Digest::default();
+    digest.update(format!("{id} {scope}").as_bytes());
+    // Without the inversion, another scope could occupy the id by uploading this text.
+    BundleId(BlobId(digest.finish().id.0.map(|byte| !byte)))
+}
+
 fn view_of(app: &App, state: &state::State, scope: &Scope, id: BundleId, bytes: u64) -> BundleView {
+    let complete = state.usable_bundle(id).is_some() && state.shows_bundle(scope, id);
+    let stored_as = if complete {
+        id
+    } else {
+        staging_id(state, scope, id)
+    };
     BundleView {
         sha256: id,
         bytes,
-        received: state.upload_offset_in(scope, id, bytes),
-        complete: state.usable_bundle(id).is_some() && state.shows_bundle(scope, id),
+        received: state.upload_offset_in(scope, stored_as, bytes),
+        complete,
         in_use: is_used_in(state, scope, id),
         max_part: app.limits().body,
     }
@@ -71,10 +87,12 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     let (id, params) = (call.name_in(AT)?, call.params(&["consistency", "min_revision"])?);
     let view = app.view(&params).await?;
     let (state, scope) = (&view.state, &view.scope);
-    let is_known =
-        |bytes: &u64| state.shows_bundle(scope, id) || state.upload_offset_in(scope, id, *bytes) > 0;
-    let bytes = state.bundle(id).map(|bundle| bundle.bytes).filter(is_known);
-    let bytes = bytes.ok_or_else(|| absent(id))?;
+    let staging = staging_id(state, scope, id);
+    let staged = state
+        .bundle(staging)
+        .filter(|bundle| state.upload_offset_in(scope, staging, bundle.bytes) > 0);
+    let shown = state.bundle(id).filter(|_| state.shows_bundle(scope, id));
+    let bytes = shown.or(staged).ok_or_else(|| absent(id))?.bytes;
     Ok(view.json(&view_of(&app, state, scope, id, bytes)))
 }
 
@@ -154,17 +172,20 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
             .is_none()
             .then_some(BundleCommand::Touch(id)),
         None => {
-            let expected = state.upload_offset_in(scope, id, bytes);
+            let staging = staging_id(&state, scope, id);
+            let expected = state.upload_offset_in(scope, staging, bytes);
             if expected == 0 {
-                state.payer_of_upload(scope, id, bytes)?;
+                state.payer_of_upload(scope, staging, bytes)?;
             }
             // Log time stands still in an idle cluster.
-            state
-                .at(SystemTime::now().into())
-                .room_for_bundle(id, bytes - expected, app.blobs().quota())?;
+            state.at(SystemTime::now().into()).room_for_bundle(
+                staging,
+                bytes - expected,
+                app.blobs().quota(),
+            )?;
             require_disk_space(&app, bytes - expected).await?;
             match offset == expected && !part.is_empty() {
-                true => take_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?,
+                true => Some(store_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?),
                 false => None,
             }
         }
@@ -206,71 +227,19 @@ async fn propose(app: &App, by: &Principal, command: BundleCommand) -> Result<()
     }
 }
 
-/// Returns the command for the uploader's next part, or `None` if the part is ignored.
-async fn take_part(
-    app: &App,
-    by: &Principal,
-    state: &state::State,
-    whole: Blob,
-    offset: u64,
-    part: Bytes,
-) -> Result<Option<BundleCommand>, Problem> {
-    let (id, bytes) = (BundleId(whole.id), whole.bytes);
-    let Some(stored) = state
-        .bundle(id)
-        .filter(|_| offset < state.upload_offset(id, bytes))
-    else {
-        return store_part(app, by, state, whole, offset, part).await.map(Some);
+/// Drops the incomplete upload that `state` has under this id, if any.
+async fn discard(app: &App, by: &Principal, state: &state::State, id: BundleId) -> Result<(), Problem> {
+    let Some(seen) = state.bundle(id).map(|bundle| bundle.version) else {
+        return Ok(());
     };
-    // Another scope has stored this range already.
-    if stored.bytes != bytes {
-        return Err(BlobError::Mismatch.into());
-    }
-    let scope = by.scope().cloned().unwrap_or_default();
-    let Some(length) = state.claimable(&scope, (id, bytes), (offset, part.len() as u64)) else {
-        return Ok(None);
-    };
-    let seen = stored.version;
-    if continues_with(app, stored.parts.clone(), offset, &part[..length as usize]).await? {
-        return Ok(Some(BundleCommand::Claim {
-            id,
-            bytes,
-            offset,
-            length,
-            seen,
-        }));
-    }
-    // The digest of an incomplete bundle is not verified yet, so the stored bytes may be the wrong ones.
-    match stored.is_complete() {
-        true => Err(BlobError::Mismatch.into()),
-        false => Ok(Some(BundleCommand::Discard { id, seen })),
-    }
-}
-
-/// Whether the stored `parts` have these bytes at `offset`. The time does not depend on where they differ.
-async fn continues_with(
-    app: &App,
-    parts: Vec<Blob>,
-    offset: u64,
-    mut wanted: &[u8],
-) -> Result<bool, Problem> {
-    let (mut stored, mut is_same) = (app.blobs().read_parts(parts, offset).await?, true);
-    while !wanted.is_empty() {
-        let Some(bytes) = stored.try_next().await.map_err(unreadable)? else {
-            return Ok(false);
-        };
-        let (head, rest) = wanted.split_at(wanted.len().min(bytes.len()));
-        is_same &= bool::from(head.ct_eq(&bytes[..head.len()]));
-        wanted = rest;
-    }
-    Ok(is_same)
+    propose(app, by, BundleCommand::Discard { id, seen }).await
 }
 
 fn unreadable(error: std::io::Error) -> BlobError {
     error.downcast().unwrap_or_else(BlobError::Io)
 }
 
-/// Stores the next part of the bundle `whole` on a quorum, and returns the command that appends it.
+/// Stores the next part of the bundle `whole` on a quorum, and returns the command that records it.
 async fn store_part(
     app: &App,
     by: &Principal,
@@ -279,17 +248,38 @@ async fn store_part(
     offset: u64,
     part: Bytes,
 ) -> Result<BundleCommand, Problem> {
-    let id = BundleId(whole.id);
-    let known = state.bundle(id);
-    if offset + part.len() as u64 == whole.bytes {
-        let earlier = known.filter(|_| offset > 0);
+    let (id, scope) = (BundleId(whole.id), by.scope().cloned().unwrap_or_default());
+    let staging = staging_id(state, &scope, id);
+    let is_last = offset + part.len() as u64 == whole.bytes;
+    if is_last {
+        let earlier = state.bundle(staging).filter(|_| offset > 0);
         let parts = earlier.map(|bundle| bundle.parts.clone()).unwrap_or_default();
         if digest_of(app, parts, &part).await? != whole {
-            if let Some(seen) = earlier.map(|bundle| bundle.version) {
-                propose(app, by, BundleCommand::Discard { id, seen }).await?;
+            if offset > 0 {
+                discard(app, by, state, staging).await?;
             }
             return Err(BlobError::Mismatch.into());
         }
+        // The scope has proved that it has the content, so it may share a stored copy.
+        if let Some(stored) = state.usable_bundle(id) {
+            discard(app, by, state, staging).await?;
+            let offset = state.upload_offset_in(&scope, id, whole.bytes);
+            return Ok(BundleCommand::Claim {
+                id,
+                bytes: whole.bytes,
+                offset,
+                length: whole.bytes.saturating_sub(offset),
+                seen: stored.version,
+            });
+        }
+    }
+    let id = if is_last { id } else { staging };
+    let continued = if offset == 0 { id } else { staging };
+    let mut seen = state.bundle(continued).map(|bundle| bundle.version);
+    // An incomplete upload is in the way: an unscoped one, or that of a deleted namespace with the same name.
+    if offset == 0 && state.upload_offset(id, whole.bytes) > 0 {
+        discard(app, by, state, id).await?;
+        seen = None;
     }
     let blob = digest_of(app, Vec::new(), &part).await?;
     let mut upload = app.blobs().upload(Uploader::Bundle(blob.id), blob).await?;
@@ -300,7 +290,7 @@ async fn store_part(
         id,
         bytes: whole.bytes,
         offset,
-        seen: known.map(|bundle| bundle.version),
+        seen,
         stored: app.blobs().store(upload).await?,
     })
 }

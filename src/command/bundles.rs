@@ -16,7 +16,8 @@ pub enum BundleCommand {
         bytes: u64,
         /// The offset of the part. At 0, it replaces all earlier parts.
         offset: u64,
-        /// The bundle's version that the proposer saw. Any other version rejects the command.
+        /// The bundle's version that the proposer saw. Any other version rejects the command. With the last part of a scoped
+        /// upload, it is the version of the staged parts, which then become the bundle.
         seen: Option<Revision>,
         /// The part.
         stored: Stored,
@@ -45,7 +46,7 @@ pub enum BundleCommand {
     },
     /// Deletes unused bundles before their retention has ended, because space is short.
     Evict,
-    /// Records that a scoped token has sent a part that is stored already. The proposer has compared the bytes.
+    /// Records that a scoped token has sent bytes that are stored already. The proposer has verified their digest.
     Claim {
         /// The bundle.
         id: BundleId,
@@ -53,9 +54,9 @@ pub enum BundleCommand {
         bytes: u64,
         /// The offset of the part, which must follow the bytes that the token's scope has sent before.
         offset: u64,
-        /// The number of bytes that were compared.
+        /// The number of bytes that are claimed.
         length: u64,
-        /// The bundle's version that they were compared with. Any other version rejects the command.
+        /// The bundle's version that the proposer saw. Any other version rejects the command.
         seen: Revision,
     },
 }

@@ -33,9 +33,15 @@ impl State {
                 seen,
                 stored,
             } => {
-                let current = self.bundles.get(id).map(|bundle| bundle.version);
-                let is_next = *offset == self.upload_offset(*id, *bytes)
-                    && *offset == self.upload_offset_in(scope, *id, *bytes);
+                let staged = seen.and_then(|version| self.upload_with_version(scope, version));
+                let is_last = offset.saturating_add(stored.blob.bytes) == *bytes;
+                // If another upload has completed the bundle meanwhile, the sender repeats the part and claims that copy.
+                let target = staged
+                    .filter(|_| is_last && self.usable_bundle(*id).is_none())
+                    .unwrap_or(*id);
+                let current = self.bundles.get(&target).map(|bundle| bundle.version);
+                let is_next = *offset == self.upload_offset(target, *bytes)
+                    && *offset == self.upload_offset_in(scope, target, *bytes);
                 if current != *seen || !is_next {
                     return Err(Rejection::Condition { current });
                 }
@@ -44,7 +50,10 @@ impl State {
                     0 => self.payer_of_upload(scope, *id, *bytes)?,
                     _ => None,
                 };
-                self.append_part(*id, *bytes, *offset, *stored)?;
+                self.append_part(target, *bytes, *offset, *stored)?;
+                if target != *id {
+                    self.rename_bundle(target, *id);
+                }
                 self.record_upload(scope, *id, offset + stored.blob.bytes, payer);
             }
             BundleCommand::Claim {
@@ -134,6 +143,19 @@ impl State {
             let bundle = Arc::make_mut(bundle);
             (bundle.touched_at, bundle.deployed) = (self.now, false);
         }
+    }
+
+    /// Moves a completed upload from its staging id to its digest, and replaces an incomplete or damaged bundle there.
+    fn rename_bundle(&mut self, from: BundleId, to: BundleId) {
+        self.remove_bundle(to);
+        if let Some(bundle) = self.bundles.remove(&from) {
+            self.bundles.insert(to, bundle);
+        }
+        if let Some(upload) = self.uploads.remove(&from) {
+            self.uploads.insert(to, upload);
+        }
+        self.recount_bundle(from);
+        self.recount_bundle(to);
     }
 
     fn remove_bundle(&mut self, id: BundleId) {

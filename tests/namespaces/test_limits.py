@@ -3,7 +3,7 @@
 import subprocess
 from typing import Any
 
-from api import UNPLACED, Api, ClusterTest, archive, digest
+from api import UNPLACED, Api, ClusterTest, Response, archive, digest
 from managers import until
 from population import RUNNING, script
 
@@ -163,3 +163,35 @@ class Limits(ClusterTest):
         other.call("POST", "agents", spec | {"name": "copier-web"})
         for team in (owner, other):
             self.assertIn("the same code", team.send("GET", f"{path}/content").text)
+
+    def test_wrong_content_does_not_reveal_a_foreign_bundle(self) -> None:
+        owner, other = self.team("keeper"), self.team("guesser")
+        content, wrong = archive("private code"), archive("a guess")
+        path = f"bundles/{digest(content)}"
+
+        def send(api: Api, data: bytes, start: int, end: int | None = None) -> Response:
+            return api.send("POST", f"{path}?size={len(data)}&offset={start}", data[start:end])
+
+        def used(name: str) -> int:
+            return self.admin.get(f"namespaces/{name}")["usage"]["blob_bytes"]
+
+        def guesses() -> list[Any]:
+            seen = []
+            for data, cut in ((wrong, 5000), (wrong, 1), (wrong[:9000], 5000), (content[:-1] + b"x", 5000)):
+                for part in ((0, cut), (cut, None), (0, None)):
+                    for response in (send(other, data, *part), other.send("GET", path)):
+                        seen.append((response.status, response.json().get("detail", response.text), used("guesser")))
+            return seen
+
+        absent = guesses()
+        self.assertEqual(send(owner, content, 0, 5000).status, 202)
+        self.assertEqual(guesses(), absent)
+        # The guesses have not disturbed the owner's upload.
+        self.assertEqual(send(owner, content, 5000).status, 200)
+        self.assertEqual(guesses(), absent)
+
+        self.assertEqual([send(other, content, *part).status for part in ((0, 1), (1, 700), (700, None))], [202, 202, 200])
+        for name, team in (("keeper", owner), ("guesser", other)):
+            self.assertEqual(team.send("GET", f"{path}/content").text, content.decode())
+            team.call("POST", "agents", UNPLACED | {"name": f"{name}-web", "bundles": {"code": digest(content)}})
+            self.assertEqual(used(name), len(content))

@@ -1,8 +1,8 @@
 //! Records which scopes have sent the bytes of a bundle.
 //!
 //! A bundle is stored once, whoever uploads it. A scope may use it only if one of its agents does already, or if it has sent every
-//! byte itself, so knowing the digest is not enough. For bytes that are stored already, the API compares a part with them and
-//! proposes `Claim` in place of `Append`. Two scopes can therefore upload the same bundle at the same time.
+//! byte itself, so knowing the digest is not enough. The API stages a scope's parts as an incomplete bundle with a private id.
+//! Once the digest is verified, the last `Append` moves them to the bundle's id, or `Claim` shares a copy that is stored already.
 
 use std::sync::Arc;
 
@@ -16,9 +16,6 @@ use crate::{
 
 /// The most scopes that are recorded for one bundle. The oldest one is dropped, and has to upload the bundle again.
 const MAX_SENDERS: usize = 64;
-
-/// The shortest part that can be claimed, except at the end. With shorter ones, the content could be guessed byte by byte.
-const MIN_CLAIM_BYTES: u64 = 4096;
 
 /// What scoped tokens have sent of one bundle.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -73,9 +70,21 @@ impl State {
         self.upload_offset(id, bytes).min(self.known_bytes(scope, id))
     }
 
-    /// How many leading bytes of a part the scope can claim, once they have been compared with the stored ones. It is `None` if the
-    /// part is not the scope's next one, is not stored yet, or is too short; the bytes must then not be compared.
-    pub(crate) fn claimable(
+    /// The incomplete upload of a scope's namespaces that has this version. A log entry writes one bundle, so versions are unique.
+    pub(in crate::state) fn upload_with_version(&self, scope: &Scope, version: Revision) -> Option<BundleId> {
+        let holdings = scope
+            .namespaces()
+            .iter()
+            .filter_map(|name| self.holdings(name.as_str()));
+        let mut ids = holdings.flat_map(|held| held.bundles.keys().copied());
+        ids.find(|id| {
+            self.bundle(*id)
+                .is_some_and(|bundle| bundle.version == version && !bundle.is_complete())
+        })
+    }
+
+    /// How many leading bytes of a range the scope can claim. It is `None` if the range is not the scope's next one, or is not stored.
+    fn claimable(
         &self,
         scope: &Scope,
         (id, bytes): (BundleId, u64),
@@ -84,7 +93,7 @@ impl State {
         self.bundle(id).filter(|bundle| bundle.bytes == bytes)?;
         let left = self.upload_offset(id, bytes).saturating_sub(offset);
         let is_next = offset == self.upload_offset_in(scope, id, bytes);
-        (is_next && left > 0 && length >= left.min(MIN_CLAIM_BYTES)).then_some(length.min(left))
+        (is_next && left > 0).then_some(length.min(left))
     }
 
     /// Finds the first namespace of a scope whose quota has room for a new bundle. An unscoped upload counts once it is deployed.
