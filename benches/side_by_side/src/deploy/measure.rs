@@ -1,18 +1,13 @@
 //! The four measurements. Each checks that the work was done before it reports a figure.
 
-use std::{
-    fs::{self, File},
-    io::Write,
-    path::Path,
-    time::Instant,
-};
+use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use rand::{Rng, RngCore, SeedableRng, distr::Alphanumeric, rngs::SmallRng};
+use rand::{Rng, distr::Alphanumeric};
 use tokio::process::Command;
 
 use super::{
-    Figure,
+    Figure, reference,
     stage::{AGENT, Finished, Stage},
 };
 
@@ -22,8 +17,9 @@ const MIB: f64 = (1 << 20) as f64;
 const FILES: usize = 50;
 const FILE_BYTES: usize = 4096;
 
-/// Creates the large file at the first start. Prints its checksum and size.
-const LARGE_FILE: &str = r#"{ test -e data || head -c "$1" /dev/urandom >data; } && cksum <data"#;
+/// Creates and syncs the large file at the first start. Prints its checksum and size.
+const LARGE_FILE: &str =
+    r#"{ test -e data || { head -c "$1" /dev/urandom >data && sync data; }; } && cksum <data"#;
 
 /// Creates a database of `argv[1]` bytes at the first start, and appends 1 % at the next. Prints its size.
 const SQLITE: &str = r#"
@@ -119,38 +115,52 @@ fn memory(what: &str, client: u64, [managers, runner]: [u64; 2]) -> Vec<Figure> 
     .into()
 }
 
-pub async fn bundle(stage: &Stage, mib: u64) -> Result<Vec<Figure>> {
-    write_script(stage, "$(wc -c <data)")?;
-    let mut file = File::create(stage.dir.join(AGENT).join("data"))?;
-    // The block is larger than the compressor's window, so its repetitions do not compress.
-    let (mut block, mut rng) = (vec![0; 16 << 20], SmallRng::seed_from_u64(mib));
-    rng.fill_bytes(&mut block);
-    for mebibyte in block.chunks(1 << 20).cycle().take(usize::try_from(mib)?) {
-        file.write_all(&rng.next_u64().to_le_bytes())?;
-        file.write_all(&mebibyte[8..])?;
+/// The time of the reference, and that of each step with its ratio to the reference. Times are in seconds.
+fn compared(what: &str, reference: f64, steps: &[(&str, f64)]) -> Vec<Figure> {
+    let mut figures = vec![
+        Figure::new(
+            format!("{what}: reference (tar, zstd, three synced copies)"),
+            "s",
+            None,
+        )
+        .with(reference),
+    ];
+    for &(step, seconds) in steps {
+        let ratio = Figure::new(format!("{what}: {step}, to the reference"), "x", Some(2.0));
+        figures.push(Figure::new(format!("{what}: {step}"), "s", None).with(seconds));
+        figures.push(ratio.with(seconds / reference));
     }
+    figures
+}
+
+pub async fn bundle(stage: &Stage, mib: u64, reference: f64) -> Result<Vec<Figure>> {
+    write_script(stage, "$(wc -c <data)")?;
+    reference::write_data(&stage.dir.join(AGENT).join("data"), mib)?;
     let size = (mib << 20).to_string();
     let ((client, seconds), growth) = stage.growth_during(deploy_change(stage, &size)).await?;
     let sent = stage.from_client.take_sent();
     ensure!(sent >= mib << 20, "only {sent} bytes of the bundle were uploaded");
     let what = format!("bundle of {mib} MiB");
     let mut figures = memory(&what, client.memory, growth);
-    figures.push(Figure::new(format!("{what}: until the process runs"), "s", None).with(seconds));
+    figures.extend(compared(&what, reference, &[("until the process runs", seconds)]));
     Ok(figures)
 }
 
-pub async fn state(stage: &Stage, mib: u64) -> Result<Vec<Figure>> {
+pub async fn state(stage: &Stage, mib: u64, reference: f64) -> Result<Vec<Figure>> {
     let work = async {
         let written = stage
             .deploy_stateful(LARGE_FILE, &[&(mib << 20).to_string()])
             .await?;
         let began = Instant::now();
         stage.stop().await?;
-        let saved = began.elapsed();
+        let saved = began.elapsed().as_secs_f64();
         let restored = stage.start_again().await?;
         let times = [
             ("stop and save", saved),
-            ("restore, start and checksum", began.elapsed() - saved),
+            (
+                "restore, start and checksum",
+                began.elapsed().as_secs_f64() - saved,
+            ),
         ];
         ensure!(
             restored == written,
@@ -162,9 +172,7 @@ pub async fn state(stage: &Stage, mib: u64) -> Result<Vec<Figure>> {
     let ((client, times), growth) = stage.growth_during(work).await?;
     let what = format!("state directory of {mib} MiB");
     let mut figures = memory(&what, client.memory, growth);
-    for (step, time) in times {
-        figures.push(Figure::new(format!("{what}: {step}"), "s", None).with(time.as_secs_f64()));
-    }
+    figures.extend(compared(&what, reference, &times));
     Ok(figures)
 }
 

@@ -7,11 +7,13 @@
 //! | `options` | flags |
 //! | `stage` | managers, the runner, the command line and memory samples |
 //! | `relay` | counts the bytes that are sent to a manager |
+//! | `reference` | `tar`, `zstd` and three synced copies |
 //! | `measure`, `crowd` | the measurements |
 
 mod crowd;
 mod measure;
 mod options;
+mod reference;
 mod relay;
 mod stage;
 
@@ -63,16 +65,10 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, figures: &mut
                 .await
             }
             Measurement::Bundle => {
-                on_stage(binary, dir, async |stage| {
-                    measure::bundle(stage, options.bundle_mib).await
-                })
-                .await
+                beside_reference(options, binary, dir, options.bundle_mib, measure::bundle).await
             }
             Measurement::State => {
-                on_stage(binary, dir, async |stage| {
-                    measure::state(stage, options.state_mib).await
-                })
-                .await
+                beside_reference(options, binary, dir, options.state_mib, measure::state).await
             }
             Measurement::Sqlite => {
                 on_stage(binary, dir, async |stage| {
@@ -85,6 +81,33 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, figures: &mut
         figures.extend(measured.with_context(|| format!("the measurement `{name}` failed"))?);
     }
     Ok(())
+}
+
+/// Alternates between the reference and `measure`, which gets a new cluster, `mib` and the reference's seconds in each round.
+async fn beside_reference(
+    options: &Options,
+    binary: &Path,
+    dir: RunDir,
+    mib: u64,
+    measure: impl AsyncFn(&Stage, u64, f64) -> Result<Vec<Figure>>,
+) -> Result<Vec<Figure>> {
+    let mut figures: Vec<Figure> = Vec::new();
+    for round in 0..options.large_rounds {
+        // No cluster or relay is running, so this may block.
+        let seconds = reference::seconds(&dir.path().join("reference"), mib, &options.zstd)?;
+        let data = RunDir::create(dir.path().join(round.to_string()), options.keep)?;
+        let stage = Stage::start(binary, data).await?;
+        let measured = measure(&stage, mib, seconds).await?;
+        stage.end().await?;
+        if figures.is_empty() {
+            figures = measured;
+        } else {
+            for (figure, next) in figures.iter_mut().zip(measured) {
+                figure.values.extend(next.values);
+            }
+        }
+    }
+    Ok(figures)
 }
 
 async fn on_stage(

@@ -8,11 +8,12 @@ use clap::{Args, ValueEnum, value_parser};
 ///
 /// Each measurement starts three managers and one runner on fresh data. `latency` times `quorate deploy` after a one-line
 /// change to a shell script, and without a change. `bundle` and `state` report the peak growth of each process's anonymous
-/// resident memory, sampled every 5 ms, while incompressible data is stored and fetched. `sqlite` counts the bytes that the
+/// resident memory, sampled every 5 ms, while incompressible data is stored and fetched. They also compare the times
+/// with that of `tar`, `zstd` and three synced copies in the same round. `sqlite` counts the bytes that the
 /// runner sends to save a database after 1 % of its pages were appended. `crowd` compares a deploy into a container that
 /// runs many agents with one into an empty container.
 ///
-/// The default sizes need about 8 GiB of disk. For a quick look, try `--rounds 1 --bundle-mib 64 --state-mib 64 --sqlite-mib 20`.
+/// The default sizes need about 8 GiB of disk. For a quick look, try `--rounds 1 --large-rounds 1 --bundle-mib 64 --state-mib 64 --sqlite-mib 20`.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
     /// Measurements, separated by commas
@@ -21,6 +22,9 @@ pub struct Options {
     /// Deploys with and without a change; the table shows their medians
     #[arg(long, default_value_t = 9, value_parser = value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
+    /// Rounds of `bundle` and `state`, each on a new cluster; the table shows their medians
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    pub large_rounds: u32,
     /// The size of the large bundle
     #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = value_parser!(u64).range(1..=2000))]
     pub bundle_mib: u64,
@@ -39,6 +43,9 @@ pub struct Options {
     /// The Python interpreter that writes the SQLite file
     #[arg(long, value_name = "BIN", default_value = "python3")]
     pub python: PathBuf,
+    /// The compressor of the reference for `bundle` and `state`; it runs as a filter, without arguments
+    #[arg(long, value_name = "BIN", default_value = "zstd")]
+    pub zstd: PathBuf,
     /// Where the projects and the cluster's data are kept during the run
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
@@ -55,9 +62,9 @@ pub struct Options {
 pub enum Measurement {
     /// The time of a deploy, with and without a change
     Latency,
-    /// Memory growth while a large bundle is deployed
+    /// Time and memory growth while a large bundle is deployed
     Bundle,
-    /// Memory growth while a large state directory is saved, restored and downloaded
+    /// Time and memory growth while a large state directory is saved, restored and downloaded
     State,
     /// The bytes sent to save a SQLite file that has grown
     Sqlite,
