@@ -6,10 +6,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::{BlobError, Blobs, Upload, Uploader};
+use super::{BlobError, Blobs, PART, Upload, Uploader};
 use crate::{
     consensus::FetchStatusRequest,
     model::{Blob, ManagerId, Revision, error_chain},
@@ -25,6 +26,12 @@ const ANSWER: Duration = Duration::from_secs(10);
 
 /// The slowest transfer that is waited for, in bytes a second.
 const SLOWEST: u64 = 512 << 10;
+
+/// The most parts of one blob that are requested together.
+const WINDOW: u64 = 3;
+
+/// Parts are requested together only after an answer within this time. On a slow link they would time out.
+const PROMPT: Duration = Duration::from_millis(500);
 
 /// Tells a manager to fetch a blob from the sender. The manager responds once it has synced the blob to disk.
 #[derive(Debug, Serialize, Deserialize)]
@@ -172,28 +179,52 @@ impl Blobs {
 
     /// Whether the manager has sent all that was left.
     async fn pull(&self, manager: ManagerId, upload: &mut Upload, blob: Blob) -> Result<bool, BlobError> {
+        // The first request goes alone, because the manager may not have an intact copy.
+        let mut window = 1;
         while upload.left() > 0 {
-            let offset = upload.received();
-            match self
-                .peers
-                .ask_on(
-                    ConnectionKind::BLOB_PARTS,
-                    manager,
-                    &PartRequest { blob, offset },
-                    ANSWER,
-                )
-                .await
-            {
-                Ok(Some(part)) if (1..=upload.left()).contains(&(part.len() as u64)) => {
-                    upload.write(part).await?
-                }
-                Ok(_) => return Ok(false),
-                Err(error) => {
-                    tracing::debug!(manager, blob = %blob.id, %error, "cannot fetch a part of a blob");
-                    return Ok(false);
-                }
+            // Each further request borrows an idle place, so at most `AT_ONCE` parts are in flight for all blobs together.
+            let further = upload.left().div_ceil(PART as u64).min(window) - 1;
+            let places = self.fetches.try_acquire_many(further as u32).ok();
+            let count = if places.is_some() { 1 + further } else { 1 };
+            let (began, mut requests) = (Instant::now(), Vec::new());
+            for number in 0..count {
+                requests.push(self.request_part(manager, blob, upload.received() + number * PART as u64));
+            }
+            let parts = join_all(requests).await;
+            window = if began.elapsed() < PROMPT { WINDOW } else { 1 };
+            if !append_parts(upload, parts).await? {
+                return Ok(false);
             }
         }
         Ok(true)
     }
+
+    async fn request_part(&self, manager: ManagerId, blob: Blob, offset: u64) -> Option<Bytes> {
+        let request = PartRequest { blob, offset };
+        let answer = self
+            .peers
+            .ask_on(ConnectionKind::BLOB_PARTS, manager, &request, ANSWER)
+            .await;
+        answer.unwrap_or_else(|error| {
+            tracing::debug!(manager, blob = %blob.id, %error, "cannot fetch a part of a blob");
+            None
+        })
+    }
+}
+
+/// Writes the answers to requests whose offsets were [`PART`] apart. Returns false at the first missing or invalid one.
+pub(super) async fn append_parts(upload: &mut Upload, parts: Vec<Option<Bytes>>) -> Result<bool, BlobError> {
+    for part in parts {
+        let part = part.unwrap_or_default();
+        let size = part.len();
+        if !(1..=upload.left()).contains(&(size as u64)) {
+            return Ok(false);
+        }
+        upload.write(part).await?;
+        // The sender chooses the size. After any other size, the later answers are for the wrong offsets.
+        if size != PART {
+            break;
+        }
+    }
+    Ok(true)
 }

@@ -154,7 +154,9 @@ impl Blobs {
     /// `Mismatch`, `NoQuorum`, `Io`.
     pub async fn store(self: &Arc<Self>, upload: Upload) -> Result<Stored, BlobError> {
         let blob = upload.finish(self.consensus.state().revision()).await?;
+        let fresh = self.store.mark_fresh(blob.id);
         let mut as_of = self.replicate(blob).await?;
+        drop(fresh);
         if as_of < self.consensus.objects().collected() {
             // It took long. Those who have it say so at once this time.
             as_of = self.replicate(blob).await?;

@@ -14,7 +14,7 @@ use tokio::io::AsyncSeekExt;
 use tokio_util::io::ReaderStream;
 
 use super::{BlobError, Blobs, PART};
-use crate::model::Blob;
+use crate::{model::Blob, task::spawn_boxed};
 
 impl Blobs {
     /// The bytes of `parts`, from `offset` on. Each part is verified, and fetched if necessary, before its bytes are returned.
@@ -36,10 +36,17 @@ impl Blobs {
         let mut first = self.read(first).await?;
         first.seek(SeekFrom::Start(offset)).await?;
         let blobs = self.clone();
-        let later = stream::iter(parts).then(move |part| {
-            let blobs = blobs.clone();
-            async move { blobs.read(part).await.map_err(io::Error::other) }
-        });
+        // The next part is verified while this one is sent. Each has a task, so that a stalled reader cannot suspend a fetch.
+        let later = stream::iter(parts)
+            .map(move |part| {
+                let blobs = blobs.clone();
+                spawn_boxed(async move { blobs.read(part).await })
+            })
+            .buffered(2)
+            .map(|joined| match joined {
+                Ok(read) => read.map_err(io::Error::other),
+                Err(error) => Err(io::Error::other(error)),
+            });
         let files = stream::iter([Ok(first)]).chain(later);
         Ok(files
             .map_ok(|file| ReaderStream::with_capacity(file, PART))

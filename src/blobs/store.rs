@@ -3,7 +3,7 @@
 //! A file gets its name only after its bytes are synced. So a file under a blob's name is that blob, unless the disk has damaged it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::{self, Seek},
     os::unix::fs::{FileExt, MetadataExt},
@@ -42,11 +42,22 @@ pub(super) struct Store {
     dir: PathBuf,
     /// Files get and lose their names under this lock, so that it always says what is there.
     held: Mutex<BTreeMap<BlobId, StoredBlob>>,
+    /// See [`Fresh`].
+    fresh: Mutex<BTreeSet<BlobId>>,
     pub uploads: Uploads,
     pub bytes: AtomicU64,
     pub damaged: AtomicU64,
     /// There is something to fetch or to clear away.
     pub changed: Notify,
+}
+
+/// Marks a blob that has just been verified. Until this is dropped, it is not verified again for each manager that fetches it.
+pub(super) struct Fresh<'a>(&'a Store, BlobId);
+
+impl Drop for Fresh<'_> {
+    fn drop(&mut self) {
+        self.0.lock_fresh().remove(&self.1);
+    }
 }
 
 /// Does what waits for a disk where that holds nobody up.
@@ -81,6 +92,7 @@ impl Store {
                 dir,
                 bytes: AtomicU64::new(held.values().map(|one: &StoredBlob| one.bytes).sum()),
                 held: Mutex::new(held),
+                fresh: Mutex::default(),
                 uploads: Uploads::default(),
                 damaged: AtomicU64::new(0),
                 changed: Notify::new(),
@@ -108,6 +120,15 @@ impl Store {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<BlobId, StoredBlob>> {
         // Nothing panics while it is held.
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_fresh(&self) -> MutexGuard<'_, BTreeSet<BlobId>> {
+        self.fresh.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn mark_fresh(&self, id: BlobId) -> Fresh<'_> {
+        self.lock_fresh().insert(id);
+        Fresh(self, id)
     }
 
     /// Gives a whole file its name, durably. Blocks.
@@ -226,9 +247,11 @@ impl Store {
         self.forget(held, id);
     }
 
-    /// Some bytes of a blob, for another manager. The whole is verified before the first ones, and by that manager after the last.
+    /// Some bytes of a blob, for another manager. The whole is verified before the first ones, unless it is [`Fresh`].
+    /// That manager always verifies it after the last.
     pub(super) async fn part(self: &Arc<Self>, blob: Blob, offset: u64) -> io::Result<Option<Bytes>> {
-        if offset == 0 && self.verified(blob).await?.is_none() {
+        let is_fresh = self.lock_fresh().contains(&blob.id);
+        if offset == 0 && !is_fresh && self.verified(blob).await?.is_none() {
             return Ok(None);
         }
         let store = self.clone();

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{BlobError, Upload, Uploader, store::Store};
+use super::{BlobError, PART, Upload, Uploader, fetch::append_parts, store::Store};
 use crate::model::{Blob, PlacementId, Revision, digest};
 
 const RUNNER: Uploader = Uploader::Runner(PlacementId(1));
@@ -97,4 +97,46 @@ async fn a_file_that_cannot_be_read_counts_as_missing_but_is_not_deleted() {
     std::os::unix::fs::symlink(dir.path(), &path).unwrap();
     assert!(!store.is_intact_on_disk(blob).await.unwrap());
     assert!(!store.has(blob.id) && path.exists());
+}
+
+#[tokio::test]
+async fn a_blob_is_verified_for_other_managers_once_it_is_no_longer_fresh() {
+    let (dir, store) = store().await;
+    let blob = put(&store, b"one", 1).await;
+    let fresh = store.mark_fresh(blob.id);
+    fs::write(dir.path().join(blob.id.to_string()), "onf").unwrap();
+    assert!(store.part(blob, 0).await.unwrap().is_some());
+    drop(fresh);
+    assert_eq!(store.part(blob, 0).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn parts_after_a_missing_or_short_one_are_not_written() {
+    let (_dir, store) = store().await;
+    let data: Bytes = (0..3 * PART).map(|at| (at % 251) as u8).collect();
+    let part = |from: usize, size: usize| Some(data.slice(from..from + size));
+    let mut upload = Upload::begin(store, RUNNER, named(&data)).await.unwrap();
+    for (parts, continues, received) in [
+        (vec![part(0, PART), None, part(2 * PART, PART)], false, PART),
+        (vec![part(PART, 7), part(2 * PART, PART)], true, PART + 7),
+        (
+            vec![part(PART + 7, PART), part(2 * PART + 7, PART - 7)],
+            true,
+            3 * PART,
+        ),
+    ] {
+        assert_eq!(append_parts(&mut upload, parts).await.unwrap(), continues);
+        assert_eq!(upload.received(), received as u64);
+    }
+    upload.finish(1).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_runners_next_upload_does_not_disturb_the_one_that_is_being_synced() {
+    let (_dir, store) = store().await;
+    let first = begin(&store, named(b"one"), b"one").await;
+    let (first, second) = tokio::join!(first.finish(1), put(&store, b"two", 1));
+    for blob in [first.unwrap(), second] {
+        assert!(store.verified(blob).await.unwrap().is_some());
+    }
 }

@@ -81,6 +81,7 @@ impl Uploads {
 #[derive(Debug)]
 pub struct Upload {
     store: Arc<Store>,
+    uploader: Uploader,
     blob: Blob,
     turn: OwnedMutexGuard<Option<Partial>>,
 }
@@ -97,7 +98,12 @@ impl Upload {
             })
             .await?;
         }
-        Ok(Self { store, blob, turn })
+        Ok(Self {
+            store,
+            uploader,
+            blob,
+            turn,
+        })
     }
 
     /// How many bytes are here.
@@ -148,7 +154,11 @@ impl Upload {
     /// Makes the blob durable, if what has come is that blob. Either way the next upload begins anew.
     pub(super) async fn finish(mut self, as_of: Revision) -> Result<Blob, BlobError> {
         let partial = self.turn.take().ok_or(BlobError::Mismatch)?;
-        let store = self.store.clone();
+        // A runner may send its next chunk during the sync. Others keep the turn, so that no blob is fetched twice.
+        if matches!(self.uploader, Uploader::Runner(_)) {
+            drop(self.turn);
+        }
+        let (store, blob) = (self.store, self.blob);
         let kept = blocking(move || {
             let mut file = File::options().read(true).write(true).open(&partial.path)?;
             let is_whole = digest::of(&mut file)? == partial.blob;
@@ -156,6 +166,6 @@ impl Upload {
                 .then(|| store.keep((&file, &partial.path), partial.blob, as_of))
                 .transpose()
         });
-        kept.await?.map(|()| self.blob).ok_or(BlobError::Mismatch)
+        kept.await?.map(|()| blob).ok_or(BlobError::Mismatch)
     }
 }
