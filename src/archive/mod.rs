@@ -11,8 +11,11 @@ mod tests;
 mod unpack;
 
 use std::{
+    fs::File,
     io,
+    panic::resume_unwind,
     path::{Component, Path, PathBuf},
+    thread,
 };
 
 pub(crate) use self::{image::SavedImage, overlay::Overlay};
@@ -20,13 +23,16 @@ pub use self::{
     pack::{Attributes, Packer, compress},
     unpack::{Kind, unpack},
 };
-use crate::model::MAX_ARCHIVE_ENTRIES;
+use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, digest};
 
 /// The longest path or link target, in bytes.
 const MAX_PATH_BYTES: usize = 1024;
 
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
 const MAX_NAMES_BYTES: usize = 32 << 20;
+
+/// The largest buffer for a file's content. Without one, `io::copy` makes a system call for every 8 KiB.
+const BUFFER_BYTES: u64 = 256 << 10;
 
 /// Why an archive cannot be written or unpacked.
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +96,21 @@ pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
         .take_while(|part| *part == Component::ParentDir)
         .count();
     up < path.components().count() && parts.skip(up).all(|part| matches!(part, Component::Normal(_)))
+}
+
+/// Hashes the archive at `path` on a second thread while `work` runs, and returns both results.
+pub(crate) fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
+    let hash = move || File::open(path).and_then(digest::of);
+    thread::scope(|scope| {
+        let hashing = thread::Builder::new().spawn_scoped(scope, hash);
+        let done = work();
+        let blob = match hashing {
+            Ok(hashing) => hashing.join().unwrap_or_else(|cause| resume_unwind(cause)),
+            // The container may be at its limit of processes.
+            Err(_) => hash(),
+        };
+        (blob, done)
+    })
 }
 
 /// Counts an archive's entries against the limits.

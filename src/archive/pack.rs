@@ -1,13 +1,13 @@
 //! Writes tar archives. The same entries in the same order always give the same bytes.
 
 use std::{
-    io::{self, Read, Write},
+    io::{self, BufReader, Read, Write},
     path::Path,
 };
 
 use tar::{Builder, EntryType, Header};
 
-use super::{ArchiveError, Budget};
+use super::{ArchiveError, BUFFER_BYTES, Budget};
 
 /// The metadata that an archive records for an entry. Owners are never recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,8 @@ impl<W: Write> Packer<W> {
     ) -> Result<(), ArchiveError> {
         self.budget.add(path, None, bytes)?;
         let (mut header, mut content) = (attributes.header(EntryType::Regular, bytes), content.take(bytes));
-        let appended = self.builder.append_data(&mut header, path, &mut content);
+        let buffered = BufReader::with_capacity(bytes.min(BUFFER_BYTES) as usize, &mut content);
+        let appended = self.builder.append_data(&mut header, path, buffered);
         appended.map_err(ArchiveError::io(path))?;
         match content.limit() {
             0 => Ok(()),

@@ -6,7 +6,7 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     fs::{self, DirBuilder, File, Permissions},
-    io::{self, BufRead, BufReader, Read},
+    io::{self, BufRead, BufReader, BufWriter, Read},
     os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink},
     path::{Component, Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
@@ -14,7 +14,7 @@ use std::{
 
 use tar::{Archive, Entry, EntryType};
 
-use super::{ArchiveError, Budget, link_stays_inside};
+use super::{ArchiveError, BUFFER_BYTES, Budget, link_stays_inside};
 use crate::model::{MAX_BUNDLE_BYTES, MAX_STATE_DIR_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
@@ -182,8 +182,11 @@ impl<'a> Target<'a> {
         mode: u32,
         entry: &mut Entry<'_, impl Read>,
     ) -> Result<(), ArchiveError> {
-        let mut file = File::create_new(self.root.join(path)).map_err(ArchiveError::io(path))?;
-        if io::copy(entry, &mut file).map_err(ArchiveError::io(path))? != entry.size() {
+        let file = File::create_new(self.root.join(path)).map_err(ArchiveError::io(path))?;
+        let mut out = BufWriter::with_capacity(entry.size().min(BUFFER_BYTES) as usize, file);
+        let copied = io::copy(entry, &mut out).map_err(ArchiveError::io(path))?;
+        let file = out.into_inner().map_err(ArchiveError::io(path))?;
+        if copied != entry.size() {
             return Err(ArchiveError::entry(path, "is truncated"));
         }
         let modified = entry.header().mtime().ok().filter(|_| self.kind != Kind::Bundle);

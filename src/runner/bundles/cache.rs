@@ -20,7 +20,7 @@ use super::download::{FetchError, download};
 use crate::{
     archive::{self, Kind},
     machine::boot_id,
-    model::{BundleId, digest, error_chain},
+    model::{BundleId, error_chain},
     runner::{
         agents::{dirs::passable, removal},
         blocking,
@@ -198,12 +198,14 @@ fn prepare(dir: &Path) -> io::Result<()> {
 /// Verifies a downloaded archive, and unpacks it to `path`. The archive is deleted in any case. Blocks.
 fn install(id: BundleId, path: &Path) -> Result<(), FetchError> {
     let (download, unpacking) = (path.with_extension("download"), path.with_extension("unpacking"));
-    let open = || File::open(&download).map_err(FetchError::disk);
     let install = || {
-        if digest::of(open()?).map_err(FetchError::disk)?.id != id.0 {
+        let file = File::open(&download).map_err(FetchError::disk)?;
+        // Unpacking is safe for any input, and the files are not used before the rename.
+        let (found, unpacked) =
+            archive::digest_during(&download, || archive::unpack(file, &unpacking, Kind::Bundle));
+        if found.map_err(FetchError::disk)?.id != id.0 {
             return Err(FetchError::Temporary("the download is corrupt".into()));
         }
-        let unpacked = archive::unpack(open()?, &unpacking, Kind::Bundle);
         unpacked.map_err(|error| FetchError::Permanent(error_chain(&error)))?;
         fs::rename(&unpacking, path).map_err(FetchError::disk)
     };
@@ -226,6 +228,18 @@ mod tests {
         prepare(dir).unwrap();
         (0..count).for_each(|n| fs::create_dir(dir.join(id(n).to_string())).unwrap());
         BundleCache::open(dir.to_owned())
+    }
+
+    #[test]
+    fn a_corrupt_download_is_retried_and_leaves_no_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("bundle");
+        // Zeros are a valid empty archive, and ones are malformed.
+        for byte in [0_u8, 1] {
+            fs::write(path.with_extension("download"), [byte; 1024]).unwrap();
+            assert!(matches!(install(id(0), &path), Err(FetchError::Temporary(_))));
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        }
     }
 
     #[test]

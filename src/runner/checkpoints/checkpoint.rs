@@ -155,12 +155,15 @@ impl CheckpointFile {
             if !self.holds(FILE, latest.blob).await {
                 match self.fetch(latest, &mut fetched).await {
                     // The one that was asked for is not kept any more.
-                    Err(CallResponse::Latest(other)) if other != Some(latest) => self.known().latest = other,
+                    Err(CallResponse::Latest(other)) if other != Some(latest) => {
+                        self.known().latest = other;
+                        continue;
+                    }
                     Err(CallResponse::Failed(why) | CallResponse::Fenced(why)) => return Err(why),
                     Err(_) => return Err("unexpected response from the manager".into()),
+                    // The fetch has verified the file.
                     Ok(()) => {}
                 }
-                continue;
             }
             let file = File::open(self.path(FILE))
                 .await

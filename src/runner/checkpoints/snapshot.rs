@@ -19,7 +19,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, stata
 
 use super::freeze::Frozen;
 use crate::{
-    archive::{ArchiveError, Attributes, Packer},
+    archive::{ArchiveError, Attributes, Packer, digest_during},
     model::{Blob, MAX_ARCHIVE_ENTRIES, MAX_CHUNK_BYTES, MAX_STATE_DIR_BYTES, digest::Digest, error_chain},
 };
 
@@ -65,21 +65,20 @@ impl Snapshot {
     }
 
     fn cut(&mut self) -> io::Result<()> {
-        let mut whole = Digest::default();
-        for chunk in StreamCDC::new(
-            File::open(&self.path)?,
-            MIN_CHUNK_BYTES,
-            AVERAGE_CHUNK_BYTES,
-            MAX_CHUNK_BYTES,
-        ) {
-            let (data, mut digest) = (chunk?.data, Digest::default());
-            whole.update(&data);
-            digest.update(&data);
-            self.chunks.push(digest.finish());
-        }
-        self.blob = whole.finish();
+        let (whole, chunks) = digest_during(&self.path, || chunks_of(&self.path));
+        (self.blob, self.chunks) = (whole?, chunks?);
         Ok(())
     }
+}
+
+fn chunks_of(archive: &Path) -> io::Result<Vec<Blob>> {
+    let (file, mut chunks) = (File::open(archive)?, Vec::new());
+    for chunk in StreamCDC::new(file, MIN_CHUNK_BYTES, AVERAGE_CHUNK_BYTES, MAX_CHUNK_BYTES) {
+        let mut digest = Digest::default();
+        digest.update(&chunk?.data);
+        chunks.push(digest.finish());
+    }
+    Ok(chunks)
 }
 
 fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {

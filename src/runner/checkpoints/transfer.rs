@@ -46,7 +46,7 @@ async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
 }
 
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    let mut part = vec![0; 64 << 10];
+    let mut part = vec![0; 256 << 10];
     while let read @ 1.. = timeout(MOVED, from.read(&mut part)).await?? {
         timeout(MOVED, to.write_all(&part[..read])).await??;
     }
