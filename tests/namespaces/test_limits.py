@@ -19,7 +19,7 @@ class Limits(ClusterTest):
         mailboxes = [(one["address"], one["bytes"]) for one in self.admin.items("hub/mailboxes") if name in one["address"]]
         return [agents, mailboxes, self.admin.get(f"namespaces/{name}")["usage"]]
 
-    def assert_over_quota(self, api: Api, name: str, field: str, limit: int, request: tuple[str, str, object]) -> None:
+    def assert_over_quota(self, api: Api, name: str, field: str, limit: str, request: tuple[str, str, object]) -> None:
         before = self.holdings(name)
         code = "mailbox_full" if field == "mailbox_bytes" else "quota_exceeded"
         self.assert_problem(api.send(*request), 409, code, f"`{name}`", f"`{field}`", f"is {limit}")
@@ -37,9 +37,10 @@ class Limits(ClusterTest):
                     ("POST", f"agents/{name}-first/scale", {"replicas": 2}),
                     ("PUT", f"agents/{name}-first", spec | {"name": f"{name}-first", "replicas": 2}),
                 ]
+                shown = "96.0 MiB" if field == "memory_bytes" else str(limit)
                 for request in [second] if field == "agents" else [second, *growth]:
-                    self.assert_over_quota(team, name, field, limit, request)
-                self.assert_over_quota(self.admin, name, field, limit, second)
+                    self.assert_over_quota(team, name, field, shown, request)
+                self.assert_over_quota(self.admin, name, field, shown, second)
                 self.admin.call("PUT", f"namespaces/{name}", {"quota": {field: 2 * limit}})
                 team.call(*second)
 
@@ -48,13 +49,13 @@ class Limits(ClusterTest):
         limit = len(first) + 100
         team = self.team("blobs", blob_bytes=limit)
         self.assertEqual(team.upload(first).status, 200)
-        self.assert_over_quota(team, "blobs", "blob_bytes", limit, ("POST", f"bundles/{digest(second)}", second))
+        self.assert_over_quota(team, "blobs", "blob_bytes", "10.1 KiB", ("POST", f"bundles/{digest(second)}", second))
         self.assertEqual(self.admin.send("GET", f"bundles/{digest(second)}").status, 404)
 
         team.call("POST", "agents", UNPLACED | {"name": "blobs-saver"})
         team.call("POST", "agents/blobs-saver/pause")
         path = f"agents/blobs-saver/checkpoints?replica=1&size={len(second)}&sha256={digest(second)}"
-        self.assert_over_quota(team, "blobs", "blob_bytes", limit, ("POST", path, second))
+        self.assert_over_quota(team, "blobs", "blob_bytes", "10.1 KiB", ("POST", path, second))
         self.assertEqual(team.items("agents/blobs-saver/checkpoints"), [])
 
     def test_the_quota_of_mailboxes_names_its_limit_and_changes_nothing(self) -> None:
@@ -62,7 +63,7 @@ class Limits(ClusterTest):
         team.call("PUT", "hub/inboxes/mail-inbox", {})
         message = ("POST", "hub/send", {"to": "inbox:mail-inbox", "text": "x" * 4000})
         team.call(*message)
-        self.assert_over_quota(team, "mail", "mailbox_bytes", 6000, message)
+        self.assert_over_quota(team, "mail", "mailbox_bytes", "5.9 KiB", message)
         team.call("POST", "hub/mailboxes/purge", {"address": "inbox:mail-inbox"})
         team.call(*message)
 

@@ -156,13 +156,15 @@ impl ComposeArgs {
             && !cluster.agents.values().any(|spec| has_volumes(spec))
         {
             eprintln!(
-                "note: the project has volumes, so it stays on one engine even if that fails; `quorate pool projects` shows which"
+                "note: the project has volumes, so it stays on one engine even if that fails; an admin can see which with \
+                 `quorate pool projects`"
             );
         } else if !cluster.agents.values().any(|spec| keeps_image_volumes(spec))
             && prepared.agents.iter().any(|(spec, ..)| keeps_image_volumes(spec))
         {
             eprintln!(
-                "note: if an image has a VOLUME, the project stays on one engine even if that fails; see `quorate pool projects`"
+                "note: if an image has a VOLUME, the project stays on one engine even if that fails; an admin can see which \
+                 with `quorate pool projects`"
             );
         }
         Ok(prepared)

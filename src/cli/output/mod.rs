@@ -342,21 +342,7 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
 
 /// Bytes for people.
 pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let mut value = count as f64;
-    let mut unit = "B";
-    for larger in UNITS {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = larger;
-    }
-    if unit == "B" {
-        format!("{count} B")
-    } else {
-        format!("{value:.1} {unit}")
-    }
+    crate::model::text::byte_size(count)
 }
 
 fn span(seconds: u64) -> String {

@@ -83,6 +83,25 @@ pub fn sanitize(text: &str, most: usize) -> String {
     plain(text.trim()).take(most).collect()
 }
 
+/// A size with its unit, such as `1.5 GiB`. Stored rejections are built with this, so a change needs a new cluster version.
+pub(crate) fn byte_size(count: u64) -> String {
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    let mut value = count as f64;
+    let mut unit = "B";
+    for larger in UNITS {
+        if value < 1024.0 {
+            break;
+        }
+        value /= 1024.0;
+        unit = larger;
+    }
+    if unit == "B" {
+        format!("{count} B")
+    } else {
+        format!("{value:.1} {unit}")
+    }
+}
+
 /// Precedes the output of a process or health check in a reason. Runners of all releases write it.
 pub const LAST_WORDS: &str = "; its last words: ";
 

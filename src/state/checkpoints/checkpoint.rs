@@ -167,7 +167,7 @@ impl State {
         if blob.weight() <= freed || self.fits_quota(total, quota) {
             return Ok(());
         }
-        Err(over_quota(total, quota))
+        Err(over_quota(self.quota_sizes(total, quota)))
     }
 
     /// The size of the checkpoints that a replica's next one replaces.
@@ -191,7 +191,7 @@ impl State {
         if bytes == 0 || self.fits_quota(total, quota) {
             return Ok(());
         }
-        Err(over_quota(total, quota))
+        Err(over_quota(self.quota_sizes(total, quota)))
     }
 
     /// The checkpoints of a replica that stay when the next one comes.
@@ -355,9 +355,9 @@ impl Index {
     }
 }
 
-fn over_quota(total: u64, quota: u64) -> Rejection {
+fn over_quota((total, quota): (String, String)) -> Rejection {
     Rejection::Quota(format!(
-        "checkpoints, bundles and large states of keys would use {total} bytes in total, over the quota of {quota}: \
+        "checkpoints, bundles and large states of keys would use {total} in total, over the quota of {quota}: \
          delete checkpoints, keys or agents, lower `checkpoint.keep`, or raise `blobs.quota` on the managers"
     ))
 }

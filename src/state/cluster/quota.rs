@@ -4,7 +4,10 @@
 use crate::model::{AgentSpec, Container};
 use crate::{
     command::Rejection,
-    model::{MAX_REPLICAS, ObjectKind, text::sanitize},
+    model::{
+        MAX_REPLICAS, ObjectKind,
+        text::{byte_size, sanitize},
+    },
     state::State,
 };
 
@@ -57,7 +60,24 @@ pub(in crate::state) fn engine_id(told: Option<&String>) -> Option<&str> {
         .filter(|id| (1..=128).contains(&id.len()) && id.bytes().all(part))
 }
 
+/// Formats a usage and the limit that it exceeds, so that rounding does not make them look equal.
+pub(in crate::state) fn sizes_with_units(total: u64, limit: u64) -> (String, String) {
+    let (used, allowed) = (byte_size(total), byte_size(limit));
+    if total > limit && used == allowed {
+        return (format!("more than {used}"), allowed);
+    }
+    (used, allowed)
+}
+
 impl State {
+    /// Like [`sizes_with_units`]. Rejections are stored with idempotency keys, so older cluster versions keep their wording.
+    pub(in crate::state) fn quota_sizes(&self, total: u64, limit: u64) -> (String, String) {
+        match self.is_v3() {
+            true => sizes_with_units(total, limit),
+            false => (format!("{total} bytes"), limit.to_string()),
+        }
+    }
+
     /// About how many bytes what it holds for others takes: all that has a bound in bytes.
     pub fn bytes(&self) -> u64 {
         self.config_bytes
@@ -74,8 +94,9 @@ impl State {
         if total < MAX_CONTAINER_TOTAL_BYTES {
             return Ok(());
         }
+        let (total, limit) = self.quota_sizes(total, MAX_CONTAINER_TOTAL_BYTES);
         Err(Rejection::Quota(format!(
-            "container records use {total} bytes in total, over the limit of {MAX_CONTAINER_TOTAL_BYTES}: \
+            "container records use {total} in total, over the limit of {limit}: \
              remove some containers first, or give them fewer labels"
         )))
     }
@@ -100,8 +121,9 @@ impl State {
         if total <= MAX_SPEC_TOTAL_BYTES {
             return Ok(());
         }
+        let (total, limit) = self.quota_sizes(total, MAX_SPEC_TOTAL_BYTES);
         Err(Rejection::Quota(format!(
-            "agent specs would use {total} bytes in total, over the limit of {MAX_SPEC_TOTAL_BYTES}: \
+            "agent specs would use {total} in total, over the limit of {limit}: \
              delete agents first, or make specs smaller"
         )))
     }
@@ -112,8 +134,9 @@ impl State {
         if total <= MAX_CONFIG_TOTAL_BYTES {
             return Ok(total);
         }
+        let (total, limit) = self.quota_sizes(total, MAX_CONFIG_TOTAL_BYTES);
         Err(Rejection::Quota(format!(
-            "configs would use {total} bytes in total, over the limit of {MAX_CONFIG_TOTAL_BYTES}: delete some first"
+            "configs would use {total} in total, over the limit of {limit}: delete some first"
         )))
     }
 }

@@ -87,13 +87,13 @@ impl State {
                 let remedy = self.home_engine(home).and_then(|one| self.reopening(one.id));
                 let remedy = remedy.unwrap_or("restore it");
                 return Some(Err(format!(
-                    "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, or start without \
-                     them with `quorate pool projects {project} --move-to ENGINE`"
+                    "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, or have an admin \
+                     start it without them with `quorate pool projects {project} --move-to ENGINE`"
                 )));
             }
             if is_left_there && !self.is_home_drained(project) {
                 return Some(Err(format!(
-                    "project `{project}` runs on engine `{name}`, which {problem}: wait, or run \
+                    "project `{project}` runs on engine `{name}`, which {problem}: wait, or have an admin run \
                      `quorate pool projects {project} --move-to ENGINE`"
                 )));
             }
@@ -115,7 +115,7 @@ impl State {
             && container.mounts.iter().any(is_shared)
         {
             return Some(Err(format!(
-                "project `{project}` names a volume that may exist on one of several engines: choose the engine with \
+                "project `{project}` names a volume that may exist on one of several engines: have an admin choose one with \
                  `quorate pool projects {project} --move-to ENGINE`"
             )));
         }

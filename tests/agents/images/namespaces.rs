@@ -40,6 +40,13 @@ impl<'a> Team<'a> {
             .kill_on_drop(true);
         let output = command.output().await.unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
+        // A scoped token cannot run this command.
+        for note in String::from_utf8_lossy(&output.stderr).lines() {
+            assert!(
+                !note.contains("pool projects") || note.contains("an admin"),
+                "{note}"
+            );
+        }
         String::from_utf8(output.stdout).unwrap()
     }
 }

@@ -214,7 +214,7 @@ impl ImageConfig {
                 ));
             } else {
                 let note = format!(
-                    "{path}, which is kept on one engine even if that fails (see `quorate pool projects`)"
+                    "{path}, which is kept on one engine even if that fails (an admin can see which with `quorate pool projects`)"
                 );
                 draft.inferred.push(("volume", note));
                 Mount::unnamed_volume(&spec.name, path)

@@ -15,8 +15,9 @@ use crate::{
     model::{
         AgentSpec, NamespaceName,
         hub::{HubError, HubErrorKind, MailboxId, OutgoingMessage},
+        text::byte_size,
     },
-    state::State,
+    state::{State, cluster::quota::sizes_with_units},
 };
 
 /// Checks a change that replaces `old` by `new` in a usage of `total`.
@@ -27,13 +28,17 @@ fn within(
     (old, new): (u64, u64),
 ) -> Result<(), Rejection> {
     let then = total.saturating_sub(old).saturating_add(new);
-    match limit {
-        Some(limit) if new > old && then > limit => Err(Rejection::Quota(format!(
-            "namespace `{namespace}` would use {then} of its quota `{field}`, which is {limit}: free some first, or ask an \
-             admin to raise the quota with `quorate namespace update {namespace}`"
-        ))),
-        _ => Ok(()),
-    }
+    let Some(limit) = limit.filter(|limit| new > old && then > *limit) else {
+        return Ok(());
+    };
+    let (then, limit) = match field.ends_with("_bytes") {
+        true => sizes_with_units(then, limit),
+        false => (then.to_string(), limit.to_string()),
+    };
+    Err(Rejection::Quota(format!(
+        "namespace `{namespace}` would use {then} of its quota `{field}`, which is {limit}: free some first, or ask an \
+         admin to raise the quota with `quorate namespace update {namespace}`"
+    )))
 }
 
 impl State {
@@ -147,6 +152,7 @@ impl State {
         let Some((name, limit)) = exceeded.filter(|_| recipients.is_empty()) else {
             return Ok(removed);
         };
+        let limit = byte_size(limit);
         // The subscribers of a topic may be in a namespace that the sender must not learn of.
         Err(HubErrorKind::MailboxFull.because(match post.to.owner().is_some_and(|to| name.owns(to)) {
             true => format!(

@@ -176,8 +176,9 @@ impl State {
         self.check_blob_quota(&agent.spec.name, old.bytes, new.bytes)
             .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
         if new.memory > old.memory && all.memory > MAX_KEY_MEMORY {
+            let (limit, _) = self.quota_sizes(MAX_KEY_MEMORY, MAX_KEY_MEMORY);
             return Err(HubErrorKind::Quota.because(format!(
-                "the keys and timers of all agents are limited to {MAX_KEY_MEMORY} bytes of memory: delete some, or set `keys.expire_seconds`"
+                "the keys and timers of all agents are limited to {limit} of memory: delete some, or set `keys.expire_seconds`"
             )));
         }
         if new.unpacked > old.unpacked && all.unpacked > MAX_UNPACKED_BYTES {

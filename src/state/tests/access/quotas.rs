@@ -29,17 +29,17 @@ fn usage(bench: &StateFixture) -> NamespaceUsage {
 #[test]
 fn an_exceeded_quota_names_its_limit_and_changes_nothing() {
     let resources = json!({"cpu_millis": 100, "memory_bytes": 1_000});
-    for (field, most) in [
-        ("agents", 1),
-        ("replicas", 2),
-        ("cpu_millis", 250),
-        ("memory_bytes", 2_500),
+    for (field, most, shown) in [
+        ("agents", 1, "1"),
+        ("replicas", 2, "2"),
+        ("cpu_millis", 250, "250"),
+        ("memory_bytes", 2_500, "2.4 KiB"),
     ] {
         let mut bench = StateFixture::with_teams();
         limit(&mut bench, json!({field: most}));
         let first = deploying(1, "shop-web", json!({"replicas": 2, "resources": resources}));
         bench.apply_each([first, deploying(2, "bank-web", json!({"replicas": 9}))]);
-        let (before, words) = (usage(&bench), format!("quota `{field}`, which is {most}"));
+        let (before, words) = (usage(&bench), format!("quota `{field}`, which is {shown}"));
         let second = deploying(3, "shop-db", json!({"resources": resources}));
         assert_rejected(bench.apply(second.clone()), &words);
         assert_rejected(bench.apply_in("shop", second.clone()), &words);
