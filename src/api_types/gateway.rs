@@ -38,7 +38,7 @@ pub struct GatewayProblem {
     /// The manager's id.
     #[schema(value_type = u64)]
     pub manager: ManagerId,
-    /// What is wrong, and how to fix it.
+    /// The problem and its remedy.
     pub problem: String,
 }
 

@@ -26,7 +26,7 @@ use crate::{
     task::{run_blocking, spawn_boxed},
 };
 
-/// Who reads a snapshot. Each kind of caller can have one at a time.
+/// The reader of a snapshot. Each kind of caller can have one at a time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Caller {
     Client,

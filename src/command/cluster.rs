@@ -153,7 +153,7 @@ pub enum ClusterCommand {
     Acme {
         /// The leader's term; the command is rejected in any other.
         term: u64,
-        /// What has happened.
+        /// The progress to record.
         step: Box<AcmeStep>,
     },
     /// Has the leader order a host's certificate now.
@@ -178,7 +178,7 @@ pub enum BackupCommand {
         kind: BackupKind,
         /// The location of its destination. The report is ignored if that has changed.
         location: String,
-        /// What happened.
+        /// The progress or result of the backup.
         report: BackupReport,
     },
 }

@@ -85,7 +85,7 @@ pub(crate) struct Settings {
     pub uses_acme: bool,
 }
 
-/// What a manager reports about its gateway.
+/// The status of a manager's gateway.
 #[derive(Debug, Default)]
 pub(crate) struct Listening {
     /// `None` if it does not listen.
@@ -111,7 +111,7 @@ pub(crate) struct Deps {
     pub verifier: Verifier,
 }
 
-/// What all requests share. A change of the settings replaces it; calls in flight keep the one that they began with.
+/// The state that all requests share. A change of the settings replaces it; calls in flight keep the old one.
 struct Gateway {
     settings: Settings,
     deps: Deps,

@@ -399,7 +399,7 @@ pub(super) fn is_coming(container: &Container) -> bool {
     container.waits_for_runner() || container.state == ContainerState::Ready && container.assessment.is_none()
 }
 
-/// What a new container of a pool will have: the limits of its spec, as far as its machine has so much.
+/// The expected properties of a pool's new container: the limits of its spec, capped by its machine's capacity.
 ///
 /// An earlier container on the same engine is the best guide. Any other one shows the image, and the worker shows the machine.
 fn likeness(state: &State, pool: &Pool, engine: Option<EngineId>) -> ContainerTemplate {

@@ -24,7 +24,7 @@ pub struct BackupDestinationView {
     pub kind: BackupKind,
     /// The directory or the URL.
     pub location: String,
-    /// What is wrong, and what to do; null if nothing is.
+    /// The problem and its remedy; null if there is none.
     pub problem: Option<String>,
     /// The number of failed attempts since the last success.
     pub failures: u32,

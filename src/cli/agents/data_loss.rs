@@ -55,7 +55,7 @@ pub struct DiscardArgs {
     discard_data: bool,
 }
 
-/// What a command knows about an update besides the specs.
+/// The context of an update, in addition to its specs.
 #[derive(Clone, Copy, Default)]
 pub(in crate::cli) struct Invocation<'a> {
     /// The single files of a Compose project in the agent's containers, which its spec does not list.

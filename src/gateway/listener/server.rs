@@ -30,7 +30,7 @@ const SWEEP: Duration = Duration::from_millis(100);
 /// How long calls may continue after the shutdown, which follows the drain. The manager itself waits for three seconds.
 const LAST_CALLS: Duration = Duration::from_secs(2);
 
-/// What a listener speaks.
+/// The protocols that a listener accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocols {
     /// HTTP/1.1 without TLS.

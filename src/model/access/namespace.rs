@@ -48,7 +48,7 @@ pub enum NamespaceError {
     Reserved {
         /// The name.
         name: String,
-        /// What has that prefix.
+        /// The objects that use the prefix.
         of: &'static str,
     },
 }

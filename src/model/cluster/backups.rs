@@ -109,7 +109,7 @@ pub struct BackupUpload {
     pub id: String,
 }
 
-/// What the leader reports about one destination.
+/// The leader's report on one destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupReport {
     /// An upload has begun. If it is interrupted, the next attempt aborts it.

@@ -15,7 +15,7 @@ use crate::model::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Mount {
-    /// What is mounted.
+    /// The type of the mount.
     pub kind: MountKind,
     /// The volume's name, or the path on the engine's machine. It is empty for the other kinds.
     #[serde(default)]

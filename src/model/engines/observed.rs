@@ -1,4 +1,4 @@
-//! What an engine reports about its containers.
+//! Containers as their engine reports them.
 
 use serde::{Deserialize, Serialize};
 

@@ -15,7 +15,7 @@ pub(crate) const MAX_CERTIFICATES: usize = 1000;
 /// The system secret that holds the ACME account.
 pub(crate) const ACME_ACCOUNT: &str = "acme-account";
 
-/// What the cluster knows about the certificate of one host.
+/// The stored state of one host's certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default)]
 pub(crate) struct HostCertificate {

@@ -11,7 +11,7 @@ use crate::{config::Address, gateway::Protocols, model::error_chain, node::ports
 /// How often, and at what interval, a port is tried after this manager has closed its own listener on it.
 const REBIND: (u32, Duration) = (100, Duration::from_millis(10));
 
-/// What a listener is opened with. A change of it needs a new listener.
+/// The settings of a listener. Changing them requires a new listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Binding {
     pub address: Address,

@@ -26,7 +26,7 @@ use crate::{
 /// How long a manager that stops may take to send the last records of its gateway.
 const LAST_RECORDS: Duration = Duration::from_secs(2);
 
-/// What the other parts of a manager share with its exporters.
+/// The handles that the other parts of a manager share with its exporters.
 pub(super) struct Telemetry {
     pub calls: Arc<CallExport>,
     pub runners: watch::Sender<Arc<RunnerTelemetry>>,

@@ -21,7 +21,7 @@ pub(crate) fn departure(state: &State, runner: ContainerId) -> CallResponse {
         .flat_map(|one| state.placements_in(one.id))
         .peekable();
     let is_empty = placements.peek().is_none();
-    // What stops one replica of an agent stops the next, and finding it takes a look at all containers.
+    // An agent's replicas have the same obstacle, and finding it requires a scan of all containers.
     let mut tried = BTreeSet::new();
     // The request for the drain may still be on its way to the log.
     let can_progress = own.is_some_and(|own| own.drain.is_none())

@@ -158,7 +158,7 @@ fn what_is_out_of_order_is_refused() {
     arriving.spec(AgentId(1), 1, spec()).unwrap();
     arriving.part(7, vec![assigned(1, 2)], true).unwrap_err();
 
-    // What a whole list does not name is forgotten, as the manager knows.
+    // The runner drops the specs that a full list omits, and the manager expects that.
     let mut arriving = IncomingList::default();
     arriving.spec(AgentId(1), 1, spec()).unwrap();
     arriving.part(7, vec![], true).unwrap();

@@ -48,7 +48,7 @@ pub(in crate::session) struct Lists {
     inputs: BTreeMap<InputKey, Revision>,
     /// The versions of the checkpoints that the runner was told of.
     checkpoints: BTreeMap<PlacementId, Revision>,
-    /// The rollouts of the pending prefetches that the runner was told of.
+    /// The rollouts of the pending prefetches that were sent to the runner.
     prefetches: BTreeMap<PlacementId, Revision>,
     /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
     pub lacks_key: bool,
@@ -165,7 +165,7 @@ impl Lists {
         (!affects_all).then(|| ids.into_iter().collect())
     }
 
-    /// The container's placements, and all that the runner was told of.
+    /// The container's placements, and all those that were sent to the runner.
     fn all_ids(&self, state: &State, id: ContainerId) -> BTreeSet<PlacementId> {
         let known = self.told.keys().chain(self.prefetches.keys()).copied();
         known.chain(state.placements_in(id).map(|one| one.id)).collect()
@@ -219,7 +219,7 @@ impl Lists {
         }
     }
 
-    /// The frames with those latest checkpoints that the runner was not told of. `entries` are the listed ones among `ids`.
+    /// The frames with the latest checkpoints that have not been sent yet. `entries` are the listed ones among `ids`.
     fn new_checkpoints(
         &mut self,
         state: &State,
@@ -245,7 +245,7 @@ impl Lists {
         frames
     }
 
-    /// The frames with those pending prefetches that the runner was not told of. `placements` are the existing ones among `ids`.
+    /// The frames with the pending prefetches that have not been sent yet. `placements` are the existing ones among `ids`.
     fn new_prefetches(
         &mut self,
         ids: &BTreeSet<PlacementId>,

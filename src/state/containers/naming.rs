@@ -14,7 +14,7 @@ use crate::{
 pub(in crate::state) const DIGITS: usize = 8;
 
 impl State {
-    /// What a container that an engine told of goes by from now on; `None` if no name is free, or a pool has reserved it.
+    /// Chooses the name of a container that an engine reported; `None` if no name is free, or a pool has reserved it.
     /// `known` is its record, if it has one.
     pub(in crate::state) fn name_on_engine(
         &mut self,

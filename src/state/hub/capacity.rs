@@ -67,7 +67,7 @@ impl FanOut {
 }
 
 impl State {
-    /// What the hub holds.
+    /// The hub's total usage.
     pub fn hub_totals(&self) -> HubTotals {
         let index = &self.index.hub;
         HubTotals {

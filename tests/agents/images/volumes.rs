@@ -1,4 +1,4 @@
-//! What services and Dockerfiles write is kept through an update, or else stops it, and replicas do not share it by accident.
+//! An update keeps the data of services and Dockerfiles or is refused, and replicas do not share that data by accident.
 
 use std::{fs, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! What `setup` and `join` do on a machine: derives the configuration of its manager and its runner, and starts them.
+//! Configures and starts a machine's manager and runner, for `setup` and `join`.
 
 use std::{
     net::IpAddr,

@@ -31,7 +31,7 @@ pub(in crate::cli::deploy) fn invalid_files(sources: &Sources<'_>) -> Vec<String
 /// The settings of a project's only web service.
 pub(super) struct Service(Value);
 
-/// What a step may install without adding to the project's own Python dependencies.
+/// The packages that a step may install without adding to the project's own Python dependencies.
 const PYTHON_TOOLS: &str = ". pip setuptools wheel poetry pipenv uv";
 
 impl Service {

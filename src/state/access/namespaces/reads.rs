@@ -25,7 +25,7 @@ pub(crate) struct Captured {
     pub first: Vec<String>,
 }
 
-/// What a namespace owns, or would own if it were created.
+/// The objects that a namespace owns, or would own if it were created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Captures {
     pub agents: Captured,

@@ -17,7 +17,7 @@ use crate::{
 /// The most scopes that are recorded for one bundle. The oldest one is dropped, and has to upload the bundle again.
 const MAX_SENDERS: usize = 64;
 
-/// What scoped tokens have sent of one bundle.
+/// The progress of scoped uploads of one bundle.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub(in crate::state) struct Upload {

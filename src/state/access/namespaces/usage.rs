@@ -18,7 +18,7 @@ use crate::{
     state::{Mailbox, State, bundles::pinned_by},
 };
 
-/// What one namespace holds.
+/// The usage and the indexed objects of one namespace.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::state) struct Holdings {
     pub(super) usage: NamespaceUsage,

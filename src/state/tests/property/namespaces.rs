@@ -104,7 +104,7 @@ fn fit_bundle(state: &State, command: &mut Command) {
     }
 }
 
-/// What a scoped token must leave alone, with the version of each.
+/// The objects that a scoped token must not change, with the version of each.
 fn foreign_objects(state: &State, scope: &Scope) -> Vec<(Name, u64)> {
     let agents = state
         .agents(None)
