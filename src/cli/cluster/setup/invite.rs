@@ -28,7 +28,7 @@ const TOKEN_PREFIX: &str = "invitation-";
 /// The arguments of `quorate invite`.
 #[derive(Debug, Args)]
 pub struct InviteArgs {
-    /// Kind of machine that may join with the token
+    /// Kind of invitation
     #[arg(value_enum)]
     kind: Invitee,
     /// Time until the token expires, such as 30m or 7d
