@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, mem, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{task::JoinSet, time::Instant};
 
 use super::calls::{CallResult, commit, failed, following, read_argument, receive, refused, replica_of, say};
 use crate::{
@@ -12,11 +12,15 @@ use crate::{
         Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES, Revision,
     },
     session::{Core, access::proposer::RunnerProposer},
+    task::SpawnBoxed,
     wire::streams::Stream,
 };
 
 /// Received chunks are staged at least this often, well before their blobs could be collected.
 const STAGE_EVERY: Duration = Duration::from_secs(1);
+
+/// The chunks of one save that are being received, synced or replicated at a time. They are on disk, not in memory.
+const IN_FLIGHT: usize = 3;
 
 /// The largest archive. It is larger than its files, by a header and padding for each.
 const MAX_ARCHIVE_BYTES: u64 = 2 * MAX_STATE_DIR_BYTES;
@@ -57,6 +61,7 @@ pub(super) async fn put(
     say(stream, &CallResponse::MissingChunks(bitmap)).await?;
 
     let (mut stored, mut staged_at) = (Vec::new(), Instant::now());
+    let mut storing = JoinSet::new();
     for (at, chunk) in missing.iter().enumerate() {
         let upload = core
             .blobs
@@ -66,8 +71,16 @@ pub(super) async fn put(
         // The runner sends each chunk from its start, whatever an earlier attempt has left here.
         upload.restart();
         receive(stream, &mut upload).await?;
-        stored.push(core.blobs.store(upload).await.map_err(failed)?);
-        if at + 1 == missing.len() || staged_at.elapsed() >= STAGE_EVERY {
+        let blobs = core.blobs.clone();
+        storing.spawn_boxed(async move { blobs.store(upload).await });
+        // Staging waits for all received chunks, so that none is left to be collected on a slow link.
+        let is_due = at + 1 == missing.len() || staged_at.elapsed() >= STAGE_EVERY;
+        while (is_due || storing.len() >= IN_FLIGHT)
+            && let Some(joined) = storing.join_next().await
+        {
+            stored.push(joined.map_err(failed)?.map_err(failed)?);
+        }
+        if is_due {
             let stage = CheckpointCommand::StageChunks {
                 replica,
                 writer,
