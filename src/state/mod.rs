@@ -174,7 +174,7 @@ pub struct State {
     issuer_keys: OrdMap<String, Arc<IssuerKeys>>,
     /// The namespace that has each used container of a pool to itself; `None` stands for the agents outside all namespaces.
     tenants: OrdMap<ContainerId, Option<NamespaceName>>,
-    /// What scoped tokens have sent of each bundle.
+    /// The progress of scoped tokens' uploads of each bundle.
     uploads: OrdMap<BundleId, Arc<Upload>>,
     index: Index,
     written: Written,

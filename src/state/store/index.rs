@@ -82,7 +82,7 @@ pub(in crate::state) struct Index {
     /// Containers with a drain that have not become empty.
     pub draining: DrainIndex,
     pub hub: HubIndex,
-    /// What each namespace holds.
+    /// The objects and the usage of each namespace.
     pub namespaces: OrdMap<NamespaceName, Holdings>,
 }
 
