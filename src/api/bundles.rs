@@ -54,9 +54,13 @@ fn staging_id(state: &state::State, scope: &Scope, id: BundleId) -> BundleId {
     if scope.is_cluster() || is_used_in(state, scope, id) {
         return id;
     }
+    private_id(scope, id)
+}
+
+fn private_id(scope: &Scope, id: BundleId) -> BundleId {
     let mut digest = Digest::default();
     digest.update(format!("{id} {scope}").as_bytes());
-    // Without the inversion, another scope could occupy the id by uploading this text.
+    // The bits are inverted so that no known content has this digest. Otherwise another scope could occupy the id by uploading the text.
     BundleId(BlobId(digest.finish().id.0.map(|byte| !byte)))
 }
 
@@ -196,6 +200,8 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
     }
     let view = view_of(&app, &state, scope, id, bytes);
     let status = if view.complete {
+        // Staged parts stay until now, so that a failed claim needs only the last part again.
+        discard(&app, &by, &state, private_id(scope, id)).await?;
         StatusCode::OK
     } else {
         StatusCode::ACCEPTED
@@ -260,9 +266,12 @@ async fn store_part(
             }
             return Err(BlobError::Mismatch.into());
         }
+        if offset == 0 && staging != id {
+            // Parts that were staged with another size would still count against the quota.
+            discard(app, by, state, staging).await?;
+        }
         // The scope has proved that it has the content, so it may share a stored copy.
         if let Some(stored) = state.usable_bundle(id) {
-            discard(app, by, state, staging).await?;
             let offset = state.upload_offset_in(&scope, id, whole.bytes);
             return Ok(BundleCommand::Claim {
                 id,

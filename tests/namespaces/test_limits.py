@@ -196,3 +196,10 @@ class Limits(ClusterTest):
             self.assertEqual(team.send("GET", f"{path}/content").text, content.decode())
             team.call("POST", "agents", UNPLACED | {"name": f"{name}-web", "bundles": {"code": digest(content)}})
             self.assertEqual(used(name), len(content))
+
+    def test_an_abandoned_part_does_not_count_after_the_complete_upload(self) -> None:
+        content = archive("sent twice")
+        team = self.team("repeater", blob_bytes=len(content) + 100)
+        self.assertEqual(team.send("POST", f"bundles/{digest(content)}?size={len(content) - 1}", content[:100]).status, 202)
+        self.assertEqual(team.upload(content).status, 200)
+        self.assertEqual(self.admin.get("namespaces/repeater")["usage"]["blob_bytes"], len(content))
