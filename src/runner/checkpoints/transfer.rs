@@ -48,7 +48,10 @@ async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut part = vec![0; 256 << 10];
     while let read @ 1.. = timeout(MOVED, from.read(&mut part)).await?? {
-        timeout(MOVED, to.write_all(&part[..read])).await??;
+        // Smaller writes keep a slow link within the timeout.
+        for piece in part[..read].chunks(64 << 10) {
+            timeout(MOVED, to.write_all(piece)).await??;
+        }
     }
     Ok(())
 }
