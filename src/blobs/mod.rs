@@ -11,7 +11,8 @@
 //! Guarantees:
 //!
 //! - A blob is on a quorum of disks before an entry that references it is proposed, so it survives a power failure of all managers.
-//! - A blob's checksum is verified just before it is served. A damaged file is deleted and fetched again.
+//! - A blob's checksum is verified just before it is served, except to managers that are replicating a new blob. They verify
+//!   their own copies. A damaged file is deleted and fetched again.
 //! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
 //! - The replicated state decides when a blob is deleted; a clock alone never does.
 //! - An interrupted transfer resumes where it stopped, as long as the receiving process is still running. A blob is never

@@ -17,7 +17,7 @@ const FORMAT: u8 = 1;
 /// The id and the secret of a token.
 type Parts = (u64, [u8; 32]);
 
-/// The kind of member that an invitation admits.
+/// The access that an invitation grants.
 #[derive(Clone)]
 pub(crate) enum Admission {
     /// A manager, and the runner on its machine.

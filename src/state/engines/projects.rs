@@ -88,7 +88,7 @@ impl State {
                 let remedy = remedy.unwrap_or("restore it");
                 return Some(Err(format!(
                     "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, or have an admin \
-                     start it without them with `quorate pool projects {project} --move-to ENGINE`"
+                     start the project without them with `quorate pool projects {project} --move-to ENGINE`"
                 )));
             }
             if is_left_there && !self.is_home_drained(project) {
