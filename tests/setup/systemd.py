@@ -2,14 +2,20 @@
 
 import json
 import os
+import re
 import subprocess
 import tempfile
+import zlib
 from pathlib import Path
 
 from machines import until
 
-IMAGE = "quorate-test-machine:bookworm"
-PACKAGES = "systemd,docker.io,iptables,curl,ca-certificates,busybox-static,sudo"
+CONTROL = Path(__file__).resolve().parents[2] / "config/packaging/debian/control"
+# The machines have no route to a mirror, so the image includes the package's dependencies.
+DEPENDS = re.search(r"^Depends: (.*)$", CONTROL.read_text(), re.MULTILINE)[1].replace(" ", "")
+PACKAGES = f"systemd,docker.io,iptables,curl,busybox-static,sudo,{DEPENDS}"
+# The tag changes with the packages, so an outdated image is not reused.
+IMAGE = f"quorate-test-machine:bookworm-{zlib.crc32(PACKAGES.encode()):08x}"
 
 # The cgroup namespace is private, so systemd sees only the container's own subtree.
 BOOT = """set -e
