@@ -67,6 +67,14 @@ async fn an_engine_that_does_not_say_what_runs_gets_no_second_runner() {
 }
 
 #[tokio::test]
+async fn an_engine_without_ps_is_reported_with_the_package_to_install() {
+    let missing = r#"{"message":"ps: exec: \"ps\": executable file not found in $PATH"}"#;
+    let engine = FakeEngine::new(&[RUNS, (TOP, 500, missing)]).await;
+    let error = prepare_with(&engine, "").await.unwrap_err().to_string();
+    assert!(error.contains("(Debian: procps)"), "{error}");
+}
+
+#[tokio::test]
 async fn labels_count_as_the_engine_tells_them_at_the_attempt() {
     let refused = r#"{"State":{"Running":true},"Config":{"Labels":{"quorate.adopt":"false","team":"a"}}}"#;
     let engine = FakeEngine::new(&[(INSPECT, 200, refused), NO_RUNNER]).await;

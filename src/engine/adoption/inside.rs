@@ -40,13 +40,31 @@ const MOST_OUTPUT: usize = 4 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(in crate::engine) enum InsideError {
     #[error(transparent)]
-    Call(#[from] CallError),
+    Call(CallError),
     #[error("timed out after {0:?}")]
     TooLong(Duration),
     #[error("the runner binary cannot be read: {0}")]
     Binary(#[from] io::Error),
     #[error("{0}")]
     Failed(String),
+}
+
+impl From<CallError> for InsideError {
+    fn from(error: CallError) -> Self {
+        if let CallError::Refused { status, words } = &error {
+            // Docker lists a container's processes with its host's `ps`.
+            if words.contains(r#""ps": executable file not found"#) {
+                return Self::Failed(
+                    "the engine's machine has no `ps`; install it there (Debian: procps)".into(),
+                );
+            }
+            // The error's text refers to the log. Callers expect some files to be missing.
+            if *status != 404 {
+                tracing::info!(detail = error.detail(), "an engine request failed");
+            }
+        }
+        Self::Call(error)
+    }
 }
 
 /// A running container, and the connection to its engine.
