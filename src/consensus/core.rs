@@ -17,13 +17,13 @@ use openraft::{
     raft::SnapshotResponse,
 };
 use tokio::{
-    sync::{Notify, Semaphore, oneshot},
+    sync::{Notify, Semaphore, oneshot, watch},
     time::{Instant, timeout},
 };
 
 pub(super) use super::replication::route::{LeaderLinks, Route};
 use super::{
-    cluster::{clocks::Clocks, status::Fatal},
+    cluster::{clocks::Clocks, role::Role, status::Fatal},
     error::{MembershipError, ReadError},
     handle::{MembershipRequest, Shared},
     log_store::LogStore,
@@ -61,6 +61,7 @@ const OUT_OF_TOUCH: Duration = Duration::from_secs(2);
 pub(super) struct Core {
     pub me: LocalNode,
     pub raft: Raft,
+    pub role: watch::Receiver<Role>,
     pub shared: Arc<Shared>,
     pub snapshots: Arc<SnapshotStore>,
     pub peers: Peers,
@@ -100,23 +101,26 @@ impl Core {
         self.raft.server_metrics().borrow_watched().current_leader
     }
 
+    /// Wakes after each later change of the role, and closes when Raft's core ends. Call it before reading Raft's metrics.
+    pub fn watch_role(&self) -> watch::Receiver<Role> {
+        let mut role = self.role.clone();
+        role.mark_unchanged();
+        role
+    }
+
     /// Returns once `leader` leads no more, as far as is known here.
     pub async fn leads_no_more(&self, leader: ManagerId) {
-        let mut metrics = self.raft.server_metrics();
-        while metrics.borrow_watched().current_leader == Some(leader) {
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
+        let mut role = self.watch_role();
+        while self.leader() == Some(leader) && role.changed().await.is_ok() {}
     }
 
     /// Waits until another manager leads, or `at_most`.
     pub async fn leader_change(&self, at_most: Duration) {
-        let mut metrics = self.raft.server_metrics();
-        let before = metrics.borrow_watched().current_leader;
+        let mut role = self.watch_role();
+        let before = self.leader();
         let changed = async {
-            while metrics.borrow_watched().current_leader == before {
-                if metrics.changed().await.is_err() {
+            while self.leader() == before {
+                if role.changed().await.is_err() {
                     // The raft core is gone. Who waits here asks again afterwards: it must not do so at once.
                     std::future::pending::<()>().await;
                 }

@@ -9,7 +9,7 @@ use std::{
 
 use openraft::{Config, SnapshotPolicy, storage::RaftLogReader};
 use tokio::{
-    sync::{Notify, Semaphore},
+    sync::{Notify, Semaphore, watch},
     task::JoinHandle,
     time::Instant,
 };
@@ -22,6 +22,7 @@ use super::{
         early_election,
         finalize::is_newer,
         membership,
+        role::{self, Role},
         status::{self, Fatal, Halt},
         step_down, upkeep,
     },
@@ -231,9 +232,11 @@ impl Consensus {
             let asked = raft.trigger().elect(true).await;
             asked.map_err(|error| StartError::Raft(error.to_string()))?;
         }
+        let (role_sender, role) = watch::channel(Role::of(&raft));
         let core = Core {
             me,
             raft,
+            role,
             shared: shared.clone(),
             snapshots,
             peers: peers.clone(),
@@ -267,7 +270,7 @@ impl Consensus {
             spawn_boxed(async move { peers.keep_open().await }),
             spawn_boxed(status::run(core.clone())),
             spawn_boxed(status::run_leadership(core.clone())),
-            spawn_boxed(status::run_watch(core.raft.clone(), fatal.clone())),
+            spawn_boxed(role::run(core.raft.clone(), role_sender, fatal.clone())),
             spawn_boxed(bootstrap::run(core.clone(), first, info, fatal)),
             spawn_boxed(bootstrap::found(handle.clone(), bootstrap)),
             spawn_boxed(show_objects(handle.clone())),

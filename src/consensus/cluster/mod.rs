@@ -8,6 +8,7 @@ mod fetching;
 pub(super) mod finalize;
 pub(super) mod membership;
 pub(super) mod recovery;
+pub(super) mod role;
 mod seed;
 pub(super) mod status;
 pub(super) mod step_down;

@@ -1,4 +1,4 @@
-//! What raft's metrics mean for the rest of the program: status, leadership, and the end.
+//! Derives the cluster's status and this manager's leadership from Raft's metrics.
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,11 @@ use crate::{
 /// A manager that has acknowledged nothing to the leader for this long is not healthy.
 pub(super) const HEALTHY: Duration = Duration::from_secs(2);
 
-/// How often the status is looked at again without a change of raft's metrics.
+/// How often the status is refreshed while the role does not change.
 const REFRESH: Duration = Duration::from_millis(500);
+
+/// The same while the status lacks the leader. A silent leader can return without a change of the role.
+const REFRESH_UNSETTLED: Duration = Duration::from_millis(100);
 
 /// Why this manager must not go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,7 +137,7 @@ pub(in crate::consensus) fn look(core: &Core) -> Status {
 
 /// Keeps the status of the handle current.
 pub(in crate::consensus) async fn run(core: Arc<Core>) {
-    let mut changes = core.raft.server_metrics();
+    let mut changes = core.watch_role();
     loop {
         let plain = look(&core);
         if plain.leader.is_some() {
@@ -155,7 +158,10 @@ pub(in crate::consensus) async fn run(core: Arc<Core>) {
             *known = status;
             changed
         });
-        if let Ok(Err(_)) = tokio::time::timeout(REFRESH, changes.changed()).await {
+        let leader = core.shared.status.borrow().leader;
+        let is_settled = leader.is_some() && leader == core.leader();
+        let pause = if is_settled { REFRESH } else { REFRESH_UNSETTLED };
+        if let Ok(Err(_)) = tokio::time::timeout(pause, changes.changed()).await {
             return;
         }
     }
@@ -192,10 +198,11 @@ async fn with_leaders_view(core: &Core, mut status: Status) -> Status {
 
 /// Announces leadership once everything committed before it is applied here, and its end at once.
 pub(in crate::consensus) async fn run_leadership(core: Arc<Core>) {
-    let mut changes = core.raft.server_metrics();
+    let mut changes = core.watch_role();
     loop {
         let term = {
-            let metrics = changes.borrow_watched();
+            let metrics = core.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
             (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
         };
         let announced = core.shared.leadership.borrow().map(|l| l.term);
@@ -236,23 +243,6 @@ async fn confirm(core: &Core) -> bool {
         applied.wait_for(|now| *now >= index).await.is_ok()
     };
     tokio::time::timeout(REFRESH, confirmed).await.unwrap_or(false)
-}
-
-/// Ends the process when raft's core has ended: it may do so while everything around it lives on.
-pub(in crate::consensus) async fn run_watch(raft: Raft, fatal: Fatal) {
-    // These change seldom, and their channel closes with the core. The full metrics would wake this at each of raft's steps.
-    let mut changes = raft.server_metrics();
-    while changes.changed().await.is_ok() {}
-    let ended = raft.metrics().borrow_watched().running_state.clone();
-    let why = |error| format!("the Raft core stopped: {error}");
-    match ended {
-        Err(openraft::error::Fatal::Stopped) => {}
-        Err(error @ openraft::error::Fatal::StorageError(_)) => fatal(Halt::Storage(why(error))),
-        Err(error) => fatal(Halt::Consensus(why(error))),
-        Ok(()) => fatal(Halt::Consensus(
-            "the Raft core stopped without reporting an error".into(),
-        )),
-    }
 }
 
 #[cfg(test)]

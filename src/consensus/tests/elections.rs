@@ -108,3 +108,24 @@ async fn a_closed_connection_does_not_depose_a_leader_that_is_alive() {
     tokio::time::sleep(SOME_HEARTBEATS).await;
     assert!(managers.iter().all(|one| one.consensus.status().term == term));
 }
+
+/// Followers asked the leader for its status after every append, because each one changes openraft's server metrics.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_followers_role_changes_with_an_election_but_not_with_writes_and_reads() {
+    let net = Net::default();
+    let managers = three(&net).await;
+    let at = leader(&managers);
+    let (leading, follower) = (&managers[at], &managers[(at + 1) % 3]);
+    let mut role = follower.running.core.watch_role();
+    let mut changes = 0;
+    for _ in 0..50 {
+        leading.put("k", "v").await.unwrap();
+        follower.get("k").await;
+        changes += usize::from(role.borrow_and_update().has_changed());
+    }
+    // The end of the bootstrap, or an election on a busy machine, may change it a few times.
+    assert!(changes < 10, "{changes}");
+    let next = Some(follower.consensus.id());
+    leading.consensus.transfer_leadership(next).await.unwrap();
+    eventually("the role changes", || role.has_changed().unwrap()).await;
+}
