@@ -8,15 +8,11 @@ use std::{
 
 use futures::{
     FutureExt, Stream, StreamExt,
+    future::OptionFuture,
     stream::{self, BoxStream},
 };
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
-use tokio::{
-    io::{ReadHalf, WriteHalf},
-    sync::mpsc,
-    task::JoinHandle,
-    time::{sleep, timeout},
-};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::terms::check_log;
 use crate::{
@@ -27,8 +23,6 @@ use crate::{
     },
     model::{ManagerId, Member},
     peers::{BoxedStream, Channel, ConnectionKind, Peers, io_error},
-    task::spawn_boxed,
-    wire::{FramedReader, FramedWriter},
 };
 
 /// A peer that takes nothing for this long is gone.
@@ -43,10 +37,12 @@ const UNTIL_WRITTEN: Duration = Duration::from_millis(10);
 /// Requests that may be under way; the sender pauses above that.
 const IN_FLIGHT: usize = 64;
 
+/// The longest delay of an answer that acknowledges no new entry. Each commit causes such an answer, and the leader does not
+/// wait for it, so it is usually written together with the next one.
+const DELAYED_ACK: Duration = Duration::from_millis(20);
+
 type Answer = StreamAppendResult<TypeConfig>;
 type Results = BoxStream<'static, io::Result<Answer>>;
-type Reader = FramedReader<ReadHalf<BoxedStream>>;
-type Writer = FramedWriter<WriteHalf<BoxedStream>>;
 
 /// Where a lane's streams get their connections from.
 #[derive(Clone)]
@@ -92,8 +88,7 @@ impl AppendLane {
         let Some(first) = input.next().await else {
             return Ok(stream::empty().boxed());
         };
-        let input = stream::iter([first]).chain(input);
-        let Channel { reader, writer } = match self.take_idle() {
+        let channel = match self.take_idle() {
             Some(idle) => idle,
             None => self
                 .peers
@@ -101,24 +96,25 @@ impl AppendLane {
                 .await?
                 .into(),
         };
-        // One token for each request under way.
-        let (sent, under_way) = mpsc::channel(IN_FLIGHT);
-        let state = Some(Answers {
-            reader,
-            under_way,
+        let pipeline = Box::new(Pipeline {
+            input: Some(stream::iter([first]).chain(input).boxed()),
+            channel,
+            write_deadline: None,
+            unanswered: 0,
+            answer_deadline: Instant::now(),
             due,
-            writer: Abort(spawn_boxed(send(input, writer, sent))),
             idle: self.idle.clone(),
         });
-        Ok(stream::unfold(state, |state| async move {
-            let mut answers = state?;
-            let Some(answer) = answers.next().await else {
-                answers.leave_clean().await;
+        Ok(stream::unfold(Some(pipeline), |pipeline| async move {
+            let mut pipeline = pipeline?;
+            let Some(answer) = pipeline.next().await.transpose() else {
+                let Pipeline { channel, idle, .. } = *pipeline;
+                *lock(&idle) = Some(channel);
                 return None;
             };
             // Anything but a plain success ends the stream: what is behind it is void.
             let go_on = matches!(answer, Ok(Ok(_)));
-            Some((answer, go_on.then_some(answers)))
+            Some((answer, go_on.then_some(pipeline)))
         })
         .boxed())
     }
@@ -137,69 +133,63 @@ fn lock(idle: &Mutex<Option<Channel>>) -> std::sync::MutexGuard<'_, Option<Chann
     idle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ends the writer with the stream it belongs to.
-struct Abort(JoinHandle<Option<Writer>>);
-
-impl Drop for Abort {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-struct Answers {
-    reader: Reader,
-    /// One for each request that was written, or why one was not.
-    under_way: mpsc::Receiver<io::Result<()>>,
+/// Writes requests and reads their answers. Both happen in the task that polls it, which saves a task switch for each request.
+struct Pipeline {
+    /// `None` after the last request.
+    input: Option<BoxStream<'static, AppendEntriesRequest<TypeConfig>>>,
+    channel: Channel,
+    /// Set while a request is being written.
+    write_deadline: Option<Instant>,
+    /// The requests that are written and not answered.
+    unanswered: usize,
+    /// The deadline of the next answer.
+    answer_deadline: Instant,
     due: Duration,
-    writer: Abort,
     idle: Arc<Mutex<Option<Channel>>>,
 }
 
-impl Answers {
-    async fn next(&mut self) -> Option<io::Result<Answer>> {
-        // The writer is done and everything is answered: a clean end.
-        if let Err(error) = self.under_way.recv().await? {
-            return Some(Err(error));
-        }
-        Some(match timeout(self.due, self.reader.read()).await {
-            Ok(Ok(Some(answer))) => Ok(answer),
-            Ok(Ok(None)) => Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(Err(error)) => Err(io_error(error)),
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        })
-    }
-
-    /// Leaves the connection for the next stream.
-    async fn leave_clean(mut self) {
-        if let Ok(Some(writer)) = (&mut self.writer.0).await {
-            let reader = self.reader;
-            *lock(&self.idle) = Some(Channel { reader, writer });
-        }
-    }
-}
-
-/// Writes all requests; gives the writer back if all of them were written.
-async fn send<S>(mut input: S, mut writer: Writer, sent: mpsc::Sender<io::Result<()>>) -> Option<Writer>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-{
-    while let Some(request) = input.next().await {
-        let written = match writer.push(&request) {
-            Ok(()) => timeout(STUCK, writer.flush()).await,
-            Err(error) => Ok(Err(error)),
-        };
-        let told = match written {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(io_error(error)),
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-        };
-        let failed = told.is_err();
-        // The receiver is dropped with the stream, and this task is then ended anyway.
-        if sent.send(told).await.is_err() || failed {
-            return None;
+impl Pipeline {
+    /// The next answer, or `None` once all requests are answered.
+    async fn next(&mut self) -> io::Result<Option<Answer>> {
+        let Channel { reader, writer } = &mut self.channel;
+        loop {
+            let (is_writing, is_waiting) = (self.write_deadline.is_some(), self.unanswered > 0);
+            let deadline = is_waiting.then_some(self.answer_deadline);
+            let deadline = deadline.into_iter().chain(self.write_deadline).min();
+            if deadline.is_none() && self.input.is_none() {
+                return Ok(None);
+            }
+            let input = self
+                .input
+                .as_mut()
+                .filter(|_| !is_writing && self.unanswered < IN_FLIGHT);
+            tokio::select! {
+                biased;
+                written = writer.flush(), if is_writing => {
+                    written.map_err(io_error)?;
+                    if !is_waiting {
+                        self.answer_deadline = Instant::now() + self.due;
+                    }
+                    self.write_deadline = None;
+                    self.unanswered += 1;
+                }
+                answer = reader.read::<Answer>(), if is_waiting => {
+                    let answer = answer.map_err(io_error)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                    self.unanswered -= 1;
+                    self.answer_deadline = Instant::now() + self.due;
+                    return Ok(Some(answer));
+                }
+                Some(request) = OptionFuture::from(input.map(StreamExt::next)) => match request {
+                    Some(request) => {
+                        writer.push(&request).map_err(io_error)?;
+                        self.write_deadline = Some(Instant::now() + STUCK);
+                    }
+                    None => self.input = None,
+                },
+                Some(()) = OptionFuture::from(deadline.map(sleep_until)) => return Err(io::ErrorKind::TimedOut.into()),
+            }
         }
     }
-    Some(writer)
 }
 
 /// The places in the log that a request names.
@@ -249,10 +239,26 @@ pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
         }
     });
     let mut answers = std::pin::pin!(core.raft.stream_append(input));
-    while let Some(Ok(answer)) = answers.next().await {
-        let answer: StreamAppendResult<TypeConfig> = answer.map_err(Into::into);
-        if writer.push(&answer).is_err() {
-            return;
+    let (mut acknowledged, mut delay) = (None, std::pin::pin!(sleep(Duration::ZERO)));
+    loop {
+        tokio::select! {
+            biased;
+            answer = answers.next() => {
+                let Some(Ok(answer)) = answer else { return };
+                let answer: Answer = answer.map_err(Into::into);
+                if writer.push(&answer).is_err() {
+                    return;
+                }
+                if answer.is_ok_and(|last| acknowledged.replace(last) == Some(last)) {
+                    // The timer is not moved for each answer, because setting it may wake another thread.
+                    let now = Instant::now();
+                    if delay.deadline() <= now {
+                        delay.as_mut().reset(now + DELAYED_ACK);
+                    }
+                    continue;
+                }
+            }
+            () = &mut delay, if writer.pending() > 0 => {}
         }
         // A peer that takes nothing is given up.
         if !matches!(timeout(STUCK, writer.flush()).await, Ok(Ok(()))) {

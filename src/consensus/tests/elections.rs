@@ -129,3 +129,17 @@ async fn a_followers_role_changes_with_an_election_but_not_with_writes_and_reads
     leading.consensus.transfer_leadership(next).await.unwrap();
     eventually("the role changes", || role.has_changed().unwrap()).await;
 }
+
+/// The leader closes a connection on which an answer is 2 s late.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_acknowledgement_is_sent_without_a_further_write() {
+    let net = Net::default();
+    let managers = three(&net).await;
+    let dials_after_a_write = async || {
+        managers[leader(&managers)].put("k", "v").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        net.dials.load(Ordering::Relaxed)
+    };
+    let before = dials_after_a_write().await;
+    assert_eq!(dials_after_a_write().await, before);
+}
