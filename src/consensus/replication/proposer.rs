@@ -17,6 +17,7 @@ use futures::{
 use openraft::{error::ClientWriteError, raft::WriteOption, storage::RaftLogStorage};
 use tokio::{
     sync::{Semaphore, mpsc},
+    task::yield_now,
     time::{Instant, timeout_at},
 };
 
@@ -58,6 +59,8 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Unbounde
         if waiting.is_empty() && queue.recv_many(&mut waiting, BATCH).await == 0 {
             return;
         }
+        // Tokio runs the most recently woken task first. Without this, each of many ready requests would be a batch of its own.
+        yield_now().await;
         // In the order of their deadlines. Who waits for a place is answered in time like any other.
         let first = waiting
             .first()

@@ -36,14 +36,14 @@ impl Core {
             let Some(leader) = metrics.current_leader else {
                 return Route::Nowhere;
             };
+            if leader == self.me.id {
+                return Route::Here;
+            }
             (
                 leader,
                 metrics.membership_config.membership().get_node(&leader).cloned(),
             )
         };
-        if leader == self.me.id {
-            return Route::Here;
-        }
         let Some(member) = member else {
             return Route::Nowhere;
         };

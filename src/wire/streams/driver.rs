@@ -157,7 +157,8 @@ async fn write_all<T: AsyncWrite>(writer: &mut WriteHalf<T>, shared: &Shared, li
             continue;
         }
         tokio::select! {
-            () = shared.send.notified() => {}
+            // The other tasks that are ready run first, so that their frames share one write.
+            () = shared.send.notified() => yield_now().await,
             _ = ticks.tick() => {
                 let mut woken = Vec::new();
                 shared.with(|table| table.tick(Instant::now(), &mut woken));
