@@ -3,7 +3,7 @@
 //! For a token that is limited to namespaces, a bundle exists only as far as its scope has sent the bytes. Its parts are staged
 //! under a private id until the digest is verified, so the responses do not depend on the bundles of other namespaces.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::{
     extract::{Request, State},
@@ -11,7 +11,8 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::future::join;
+use tokio::time::timeout;
 
 use super::{
     App, Routes,
@@ -21,7 +22,7 @@ use super::{
 use crate::{
     api_types::{BundleView, ConfigBytes},
     blobs::{BlobError, Uploader},
-    command::{BundleCommand, Command, Principal, Rejection},
+    command::{BundleCommand, Command, Principal, Rejection, Stored},
     http::{Code, Problem, body, params::refused, precondition},
     model::{Agent, Blob, BlobId, BundleId, MAX_BUNDLE_BYTES, Scope, digest::Digest},
     security::Action,
@@ -29,6 +30,12 @@ use crate::{
 };
 
 const AT: &str = "/api/v1/bundles/";
+
+/// A part that starts at most this many parts after the next one is stored at once, and waits for the ones before it.
+const PIPELINED_PARTS: u64 = 3;
+
+/// How long such a part waits before it is ignored.
+const PIPELINE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, upload, download)
@@ -64,8 +71,17 @@ fn private_id(scope: &Scope, id: BundleId) -> BundleId {
     BundleId(BlobId(digest.finish().id.0.map(|byte| !byte)))
 }
 
+fn is_complete(state: &state::State, scope: &Scope, id: BundleId) -> bool {
+    state.usable_bundle(id).is_some() && state.shows_bundle(scope, id)
+}
+
+/// The offset at which a scope's incomplete upload continues.
+fn next_offset(state: &state::State, scope: &Scope, whole: Blob) -> u64 {
+    state.upload_offset_in(scope, staging_id(state, scope, BundleId(whole.id)), whole.bytes)
+}
+
 fn view_of(app: &App, state: &state::State, scope: &Scope, id: BundleId, bytes: u64) -> BundleView {
-    let complete = state.usable_bundle(id).is_some() && state.shows_bundle(scope, id);
+    let complete = is_complete(state, scope, id);
     let stored_as = if complete {
         id
     } else {
@@ -136,8 +152,9 @@ pub(super) async fn download(State(app): State<App>, request: Request) -> Result
 /// Upload a bundle
 ///
 /// A bundle is a tar archive, plain or compressed with zstd or gzip. Send a large one in parts, each with the `size` of the
-/// whole, to any manager. The response gives the offset of the next part; a part with any other offset is ignored, so a request
-/// is safe to repeat. Send an empty part to learn whether the cluster has the bundle, or where to resume.
+/// whole, to any manager. The response gives the offset of the next part; a part that does not continue the upload is
+/// ignored, so a request is safe to repeat. Send an empty part to learn whether the cluster has the bundle, or where to
+/// resume. After the first part, up to four can be in flight: one that arrives early waits for those before it, for 2 s at most.
 #[utoipa::path(post, path = "/api/v1/bundles/{sha256}", tag = "bundles",
     operation_id = "bundles.upload",
     params(("sha256" = BundleId, Path), BundlePart),
@@ -169,30 +186,25 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
     }
     let (by, mut state) = (call.by(), app.view(&params).await?.state);
     let scope = params.scope();
+    let (whole, mut stored) = (Blob { id: id.0, bytes }, None);
+    if !is_complete(&state, scope, id) {
+        let expected = admit_part(&app, &state, scope, whole).await?;
+        let furthest = expected + PIPELINED_PARTS * app.limits().body as u64;
+        if expected > 0 && (expected + 1..=furthest).contains(&offset) && !part.is_empty() {
+            stored = store_early_part(&app, &state, scope, whole, offset, part.clone()).await?;
+            state = app.view(&params).await?.state;
+        }
+    }
     let command = match state.usable_bundle(id).filter(|_| state.shows_bundle(scope, id)) {
         Some(bundle) if bundle.bytes != bytes => return Err(BlobError::Mismatch.into()),
         Some(_) => state
             .bundle_user(id)
             .is_none()
             .then_some(BundleCommand::Touch(id)),
-        None => {
-            let staging = staging_id(&state, scope, id);
-            let expected = state.upload_offset_in(scope, staging, bytes);
-            if expected == 0 {
-                state.payer_of_upload(scope, staging, bytes)?;
-            }
-            // Log time stands still in an idle cluster.
-            state.at(SystemTime::now().into()).room_for_bundle(
-                staging,
-                bytes - expected,
-                app.blobs().quota(),
-            )?;
-            require_disk_space(&app, bytes - expected).await?;
-            match offset == expected && !part.is_empty() {
-                true => Some(store_part(&app, &by, &state, Blob { id: id.0, bytes }, offset, part).await?),
-                false => None,
-            }
+        None if offset == next_offset(&state, scope, whole) && !part.is_empty() => {
+            Some(store_part(&app, &by, &state, whole, offset, (part, stored)).await?)
         }
+        None => None,
     };
     if let Some(command) = command {
         propose(&app, &by, command).await?;
@@ -207,6 +219,47 @@ pub(super) async fn upload(State(app): State<App>, request: Request) -> Result<R
         StatusCode::ACCEPTED
     };
     Ok(context::json(status, state.revision(), &view))
+}
+
+/// Checks that the quotas and the disk allow the rest of an incomplete upload, and returns the offset of its next part.
+async fn admit_part(app: &App, state: &state::State, scope: &Scope, whole: Blob) -> Result<u64, Problem> {
+    let staging = staging_id(state, scope, BundleId(whole.id));
+    let expected = state.upload_offset_in(scope, staging, whole.bytes);
+    if expected == 0 {
+        state.payer_of_upload(scope, staging, whole.bytes)?;
+    }
+    let rest = whole.bytes - expected;
+    // Log time stands still in an idle cluster.
+    state
+        .at(SystemTime::now().into())
+        .room_for_bundle(staging, rest, app.blobs().quota())?;
+    require_disk_space(app, rest).await?;
+    Ok(expected)
+}
+
+/// Stores a part that has overtaken earlier ones, and waits until those are recorded. The last part only waits, because the
+/// bundle is verified before that part is stored.
+async fn store_early_part(
+    app: &App,
+    state: &state::State,
+    scope: &Scope,
+    whole: Blob,
+    offset: u64,
+    part: Bytes,
+) -> Result<Option<Stored>, Problem> {
+    let staging = staging_id(state, scope, BundleId(whole.id));
+    let stored = match offset + (part.len() as u64) < whole.bytes {
+        true => Some(store_and_hash(app, state, (staging, offset), part).await?),
+        false => None,
+    };
+    let mut applied = app.consensus().watch_applied();
+    let is_early = || (1..offset).contains(&next_offset(&app.consensus().state(), scope, whole));
+    // After a timeout the caller finds that the part is not the next one.
+    let _ = timeout(PIPELINE_TIMEOUT, async {
+        while is_early() && applied.changed().await.is_ok() {}
+    })
+    .await;
+    Ok(stored)
 }
 
 /// Refuses an upload that would take the disk space that other writes need.
@@ -241,26 +294,21 @@ async fn discard(app: &App, by: &Principal, state: &state::State, id: BundleId) 
     propose(app, by, BundleCommand::Discard { id, seen }).await
 }
 
-fn unreadable(error: std::io::Error) -> BlobError {
-    error.downcast().unwrap_or_else(BlobError::Io)
-}
-
-/// Stores the next part of the bundle `whole` on a quorum, and returns the command that records it.
+/// Stores the next part of the bundle `whole` on a quorum unless it is `stored` already, and returns the command that records it.
 async fn store_part(
     app: &App,
     by: &Principal,
     state: &state::State,
     whole: Blob,
     offset: u64,
-    part: Bytes,
+    (part, stored): (Bytes, Option<Stored>),
 ) -> Result<BundleCommand, Problem> {
     let (id, scope) = (BundleId(whole.id), by.scope().cloned().unwrap_or_default());
     let staging = staging_id(state, &scope, id);
     let is_last = offset + part.len() as u64 == whole.bytes;
     if is_last {
-        let earlier = state.bundle(staging).filter(|_| offset > 0);
-        let parts = earlier.map(|bundle| bundle.parts.clone()).unwrap_or_default();
-        if digest_of(app, parts, &part).await? != whole {
+        let earlier = earlier_parts(state, staging, offset);
+        if app.blobs().final_digest(staging, earlier, part.clone()).await? != whole {
             if offset > 0 {
                 discard(app, by, state, staging).await?;
             }
@@ -290,26 +338,33 @@ async fn store_part(
         discard(app, by, state, id).await?;
         seen = None;
     }
-    let blob = digest_of(app, Vec::new(), &part).await?;
-    let mut upload = app.blobs().upload(Uploader::Bundle(blob.id), blob).await?;
-    if upload.received() == 0 {
-        upload.write(part).await?;
-    }
+    let stored = match stored {
+        Some(stored) => stored,
+        None => store_and_hash(app, state, (staging, offset), part).await?,
+    };
     Ok(BundleCommand::Append {
         id,
         bytes: whole.bytes,
         offset,
         seen,
-        stored: app.blobs().store(upload).await?,
+        stored,
     })
 }
 
-/// The SHA-256 and size of the stored `parts` followed by `last`.
-async fn digest_of(app: &App, parts: Vec<Blob>, last: &[u8]) -> Result<Blob, Problem> {
-    let (mut digest, mut stored) = (Digest::default(), app.blobs().read_parts(parts, 0).await?);
-    while let Some(bytes) = stored.try_next().await.map_err(unreadable)? {
-        digest.update(&bytes);
-    }
-    digest.update(last);
-    Ok(digest.finish())
+/// Stores a part, and meanwhile advances the bundle's digest over the parts that `state` has.
+async fn store_and_hash(
+    app: &App,
+    state: &state::State,
+    (staging, offset): (BundleId, u64),
+    part: Bytes,
+) -> Result<Stored, Problem> {
+    let (blobs, earlier) = (app.blobs(), earlier_parts(state, staging, offset));
+    let storing = blobs.store_bytes(Uploader::Bundle, part);
+    Ok(join(storing, blobs.advance_digest(staging, earlier)).await.0?)
+}
+
+/// The recorded parts that a part at `offset` continues.
+fn earlier_parts(state: &state::State, staging: BundleId, offset: u64) -> &[Blob] {
+    let earlier = state.bundle(staging).filter(|_| offset > 0);
+    earlier.map_or(&[], |bundle| &bundle.parts)
 }

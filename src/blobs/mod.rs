@@ -20,11 +20,13 @@
 //!
 //! This module does not interpret blobs or authorize access to them.
 
+mod checksum;
 mod fetch;
 mod loss;
 mod parts;
 mod reconcile;
 mod removal;
+mod running_digest;
 mod scrub;
 mod space;
 mod store;
@@ -41,13 +43,19 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use tokio::{fs::File, sync::Semaphore};
 
+use self::{
+    checksum::Checksum,
+    removal::RemovalChecks,
+    running_digest::RunningDigests,
+    store::{Store, blocking},
+};
 pub use self::{
     removal::RemovalCheck,
     upload::{Upload, Uploader},
 };
-use self::{removal::RemovalChecks, store::Store};
 pub use crate::model::BlobCounts;
 use crate::{
     command::Stored,
@@ -97,6 +105,7 @@ pub struct Blobs {
     /// The states whose blobs are being read: for a client's snapshot, and for a scheduled backup.
     spared: Mutex<[Weak<State>; 2]>,
     removal_checks: RemovalChecks,
+    running_digests: RunningDigests,
 }
 
 impl Blobs {
@@ -116,6 +125,7 @@ impl Blobs {
             stuck: AtomicBool::new(false),
             spared: Mutex::default(),
             removal_checks: RemovalChecks::default(),
+            running_digests: RunningDigests::default(),
         });
         blobs.answer_peers();
         blobs.answer_removal_checks();
@@ -164,6 +174,22 @@ impl Blobs {
         }
         let quota = self.quota;
         Ok(Stored { blob, as_of, quota })
+    }
+
+    /// Like [`Self::store`], for content that is in memory. It is hashed only once.
+    pub(crate) async fn store_bytes(
+        self: &Arc<Self>,
+        uploader: fn(BlobId) -> Uploader,
+        content: Bytes,
+    ) -> Result<Stored, BlobError> {
+        let hashed = content.clone();
+        let (id, checksum) = blocking(move || Checksum::with_id(&*hashed)).await?;
+        let bytes = checksum.bytes;
+        let mut upload = self.upload(uploader(id), Blob { id, bytes }).await?;
+        upload.restart();
+        upload.write(content).await?;
+        upload.checksum = Some(checksum);
+        self.store(upload).await
     }
 
     /// A blob's file, verified. It is fetched first if this manager lacks it.

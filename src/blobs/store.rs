@@ -19,9 +19,13 @@ use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use tokio::{sync::Notify, time::Instant};
 
-use super::{PART, upload::Uploads};
+use super::{
+    PART,
+    checksum::{self, Checksum},
+    upload::Uploads,
+};
 use crate::{
-    model::{Blob, BlobId, Revision, digest, hub::Extent},
+    model::{Blob, BlobId, Revision, hub::Extent},
     task::run_blocking,
 };
 
@@ -35,6 +39,8 @@ struct StoredBlob {
     as_of: Revision,
     /// When it was last stored or read.
     used: Instant,
+    /// Known once this process has verified the SHA-256.
+    checksum: Option<Checksum>,
 }
 
 #[derive(Debug)]
@@ -84,8 +90,13 @@ impl Store {
             for entry in fs::read_dir(&dir)? {
                 let entry = entry?;
                 if let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
-                    let (bytes, as_of, used) = (entry.metadata()?.len(), 0, Instant::now());
-                    held.insert(id, StoredBlob { bytes, as_of, used });
+                    let found = StoredBlob {
+                        bytes: entry.metadata()?.len(),
+                        as_of: 0,
+                        used: Instant::now(),
+                        checksum: None,
+                    };
+                    held.insert(id, found);
                 }
             }
             Ok(Arc::new(Self {
@@ -131,8 +142,13 @@ impl Store {
         Fresh(self, id)
     }
 
-    /// Gives a whole file its name, durably. Blocks.
-    pub(super) fn keep(&self, (file, path): (&File, &Path), blob: Blob, as_of: Revision) -> io::Result<()> {
+    /// Syncs a verified file, and gives it the blob's name. Blocks.
+    pub(super) fn keep(
+        &self,
+        (file, path): (&File, &Path),
+        (blob, checksum): (Blob, Checksum),
+        as_of: Revision,
+    ) -> io::Result<()> {
         if !planted!(BlobNotSynced) {
             file.sync_all()?;
         }
@@ -143,6 +159,7 @@ impl Store {
             bytes: blob.bytes,
             as_of: before.map_or(as_of, |before| before.as_of.max(as_of)),
             used: Instant::now(),
+            checksum: Some(checksum),
         };
         held.insert(blob.id, now);
         self.bytes.fetch_add(blob.bytes, Ordering::Relaxed);
@@ -175,15 +192,25 @@ impl Store {
 
     /// A blob's file, at its beginning, if it is here and is what its name says. One that is not is deleted.
     pub(super) async fn verified(self: &Arc<Self>, blob: Blob) -> io::Result<Option<File>> {
+        let known = self.lock().get(&blob.id).and_then(|one| one.checksum);
+        self.verified_by(blob, known).await
+    }
+
+    async fn verified_by(self: &Arc<Self>, blob: Blob, known: Option<Checksum>) -> io::Result<Option<File>> {
         let store = self.clone();
         blocking(move || {
             let Some(mut file) = store.file(blob.id)? else {
                 return Ok(None);
             };
-            let read = digest::of(&mut file);
+            let read = checksum::verify(&file, blob.id, known);
             match &read {
-                Ok(found) if found.id == blob.id => return file.rewind().map(|()| Some(file)),
-                Ok(_) => {
+                Ok(Some(checksum)) => {
+                    if let Some(one) = store.lock().get_mut(&blob.id) {
+                        one.checksum = Some(*checksum);
+                    }
+                    return file.rewind().map(|()| Some(file));
+                }
+                Ok(None) => {
                     tracing::warn!(blob = %blob.id, "a blob is damaged; deleting it and fetching it again")
                 }
                 Err(error) => {
@@ -206,7 +233,7 @@ impl Store {
         .await
     }
 
-    /// As [`Self::verified`], but reads from the disk: the page cache can hide damage.
+    /// As [`Self::verified`], but always computes the SHA-256, and reads from the disk: the page cache can hide damage.
     pub(super) async fn is_intact_on_disk(self: &Arc<Self>, blob: Blob) -> io::Result<bool> {
         let store = self.clone();
         blocking(move || {
@@ -217,7 +244,7 @@ impl Store {
             Ok(())
         })
         .await?;
-        Ok(self.verified(blob).await?.is_some())
+        Ok(self.verified_by(blob, None).await?.is_some())
     }
 
     /// Whether a blob was intact when it was last stored or read.
@@ -255,8 +282,9 @@ impl Store {
             return Ok(None);
         }
         let store = self.clone();
+        // Not allocated on the blocking threads: the allocator would keep megabytes for each of them.
+        let mut part = vec![0; blob.bytes.saturating_sub(offset).min(PART as u64) as usize];
         blocking(move || {
-            let mut part = vec![0; blob.bytes.saturating_sub(offset).min(PART as u64) as usize];
             let read = store
                 .file(blob.id)?
                 .map(|file| file.read_exact_at(&mut part, offset));

@@ -140,3 +140,17 @@ async fn a_runners_next_upload_does_not_disturb_the_one_that_is_being_synced() {
         assert!(store.verified(blob).await.unwrap().is_some());
     }
 }
+
+#[tokio::test]
+async fn neither_a_runners_upload_nor_the_scrub_relies_on_the_crc() {
+    // The difference is the polynomial of CRC-32.
+    const ZEROS: &[u8] = &[0; 5];
+    const COLLISION: &[u8] = &[0x41, 0x06, 0x71, 0xdb, 0x01];
+    assert_eq!(crc32fast::hash(ZEROS), crc32fast::hash(COLLISION));
+    let (dir, store) = store().await;
+    let blob = put(&store, ZEROS, 1).await;
+    let forged = begin(&store, blob, COLLISION).await.finish(1).await;
+    assert!(matches!(forged, Err(BlobError::Mismatch)));
+    fs::write(dir.path().join(blob.id.to_string()), COLLISION).unwrap();
+    assert!(!store.is_intact_on_disk(blob).await.unwrap());
+}

@@ -18,9 +18,10 @@ use tokio::{
 
 use super::{
     BlobError,
+    checksum::{self, Checksum},
     store::{Store, blocking},
 };
-use crate::model::{Blob, BlobId, PlacementId, ReplicaId, Revision, digest};
+use crate::model::{Blob, BlobId, PlacementId, ReplicaId, Revision};
 
 /// Who brings a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +84,8 @@ pub struct Upload {
     store: Arc<Store>,
     uploader: Uploader,
     blob: Blob,
+    /// The content's checksum, if the caller has computed the blob's id itself.
+    pub(super) checksum: Option<Checksum>,
     turn: OwnedMutexGuard<Option<Partial>>,
 }
 
@@ -102,6 +105,7 @@ impl Upload {
             store,
             uploader,
             blob,
+            checksum: None,
             turn,
         })
     }
@@ -158,12 +162,12 @@ impl Upload {
         if matches!(self.uploader, Uploader::Runner(_)) {
             drop(self.turn);
         }
-        let (store, blob) = (self.store, self.blob);
+        let (store, blob, known) = (self.store, self.blob, self.checksum);
         let kept = blocking(move || {
-            let mut file = File::options().read(true).write(true).open(&partial.path)?;
-            let is_whole = digest::of(&mut file)? == partial.blob;
-            is_whole
-                .then(|| store.keep((&file, &partial.path), partial.blob, as_of))
+            let file = File::options().read(true).write(true).open(&partial.path)?;
+            checksum::verify(&file, blob.id, known)?
+                .filter(|checksum| checksum.bytes == blob.bytes)
+                .map(|checksum| store.keep((&file, &partial.path), (blob, checksum), as_of))
                 .transpose()
         });
         kept.await?.map(|()| blob).ok_or(BlobError::Mismatch)

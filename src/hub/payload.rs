@@ -11,7 +11,6 @@ use tokio::{
     fs::File,
     io::AsyncReadExt,
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
     time::{Instant, timeout, timeout_at},
 };
 
@@ -20,7 +19,7 @@ use crate::{
     blobs::{BlobError, Blobs, Uploader},
     command::Stored,
     model::{
-        Blob, BlobId, digest, error_chain,
+        Blob, BlobId, error_chain,
         hub::{Delivery, HubError, HubErrorKind, MAX_PAYLOAD_BYTES, OutgoingMessage},
     },
     task::spawn_boxed,
@@ -96,20 +95,10 @@ impl Payloads {
 
     /// Stores bytes as a blob on a quorum of disks.
     pub(super) async fn store_bytes(&self, payload: Bytes) -> Result<Stored, HubError> {
-        let bytes = payload.clone();
-        let blob = spawn_blocking(move || digest::of(&*bytes))
+        self.blobs
+            .store_bytes(Uploader::Hub, payload)
             .await
-            .map_err(failed)?
-            .map_err(failed)?;
-        let mut upload = self
-            .blobs
-            .upload(Uploader::Hub(blob.id), blob)
-            .await
-            .map_err(failed)?;
-        // No more than the payload has.
-        let rest = payload.slice(upload.received() as usize..);
-        upload.write(rest).await.map_err(failed)?;
-        self.blobs.store(upload).await.map_err(failed)
+            .map_err(failed)
     }
 
     /// Puts the payload back into a message that has a blob in its place.

@@ -6,6 +6,7 @@
 mod access;
 mod activity;
 mod ahead;
+mod bundles;
 mod cli;
 mod configs;
 mod engines;

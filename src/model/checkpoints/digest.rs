@@ -6,7 +6,8 @@ use ring::digest::{Context, SHA256};
 
 use crate::model::{Blob, BlobId};
 
-/// Takes bytes as they come.
+/// An incremental SHA-256.
+#[derive(Clone)]
 pub struct Digest {
     hash: Context,
     bytes: u64,
@@ -26,6 +27,19 @@ impl Digest {
     pub fn update(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.bytes += bytes.len() as u64;
+    }
+
+    /// Adds everything that is left to read. Blocks.
+    pub(crate) fn read_to_end(&mut self, mut from: impl Read) -> io::Result<()> {
+        let mut part = vec![0; 64 << 10];
+        loop {
+            match from.read(&mut part) {
+                Ok(0) => return Ok(()),
+                Ok(read) => self.update(&part[..read]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// How many there were so far.
@@ -48,16 +62,9 @@ impl Digest {
 ///
 /// # Errors
 /// Those of the reader.
-pub fn of(mut from: impl Read) -> io::Result<Blob> {
-    let (mut digest, mut part) = (Digest::default(), vec![0; 64 << 10]);
-    loop {
-        match from.read(&mut part) {
-            Ok(0) => return Ok(digest.finish()),
-            Ok(read) => digest.update(&part[..read]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
+pub fn of(from: impl Read) -> io::Result<Blob> {
+    let mut digest = Digest::default();
+    digest.read_to_end(from).map(|()| digest.finish())
 }
 
 #[cfg(test)]
