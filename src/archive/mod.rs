@@ -12,10 +12,12 @@ mod unpack;
 
 use std::{
     fs::File,
-    io,
+    io::{self, Read},
     panic::resume_unwind,
     path::{Component, Path, PathBuf},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
     thread,
+    time::Duration,
 };
 
 pub(crate) use self::{image::SavedImage, overlay::Overlay};
@@ -98,19 +100,40 @@ pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
     up < path.components().count() && parts.skip(up).all(|part| matches!(part, Component::Normal(_)))
 }
 
-/// Hashes the archive at `path` on a second thread while `work` runs, and returns both results.
+/// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
 pub(crate) fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
-    let hash = move || File::open(path).and_then(digest::of);
     thread::scope(|scope| {
+        let (working, work_ended) = mpsc::channel();
+        let hash = move || File::open(path).and_then(|file| digest::of(GrowingFile { file, work_ended }));
         let hashing = thread::Builder::new().spawn_scoped(scope, hash);
         let done = work();
+        drop(working);
         let blob = match hashing {
             Ok(hashing) => hashing.join().unwrap_or_else(|cause| resume_unwind(cause)),
             // The container may be at its limit of processes.
-            Err(_) => hash(),
+            Err(_) => File::open(path).and_then(digest::of),
         };
         (blob, done)
     })
+}
+
+/// A file that may grow until the channel is closed.
+struct GrowingFile {
+    file: File,
+    work_ended: Receiver<()>,
+}
+
+impl Read for GrowingFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            if let read @ 1.. = self.file.read(buffer)? {
+                return Ok(read);
+            }
+            if self.work_ended.recv_timeout(Duration::from_millis(5)) != Err(RecvTimeoutError::Timeout) {
+                return self.file.read(buffer);
+            }
+        }
+    }
 }
 
 /// Counts an archive's entries against the limits.

@@ -154,3 +154,17 @@ fn packing_refuses_what_unpacking_would() {
     let accepted = (0..).take_while(|_| budget.add("a".as_ref(), None, 0).is_ok());
     assert_eq!(accepted.count(), MAX_ARCHIVE_ENTRIES);
 }
+
+#[test]
+fn the_digest_covers_what_is_appended_meanwhile() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_owned();
+    let (blob, ()) = digest_during(&path, || {
+        for piece in ["one, ", "two"] {
+            // The hashing thread reaches the end of the file first.
+            thread::sleep(Duration::from_millis(30));
+            file.write_all(piece.as_bytes()).unwrap();
+        }
+    });
+    assert_eq!(blob.unwrap(), digest::of(&b"one, two"[..]).unwrap());
+}

@@ -3,16 +3,16 @@
 use std::{
     env,
     fs::{self, File, Metadata},
-    io::{self, BufWriter, Seek, Write},
+    io::{self, BufWriter, Write},
     os::{fd::AsRawFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
 };
 
 use super::files::{self, Entry, Kind, Stamp};
 use crate::{
-    archive::{ArchiveError, Attributes, Packer, compress, link_stays_inside},
+    archive::{ArchiveError, Attributes, Packer, compress, digest_during, link_stays_inside},
     cli::{CliError, output::progress},
-    model::{Blob, MAX_BUNDLE_BYTES, digest, error_chain},
+    model::{Blob, MAX_BUNDLE_BYTES, error_chain},
 };
 
 /// How often a project is packed before a file that keeps changing is reported.
@@ -86,7 +86,7 @@ pub(super) fn pack_directory(dir: &Path, to: &Path) -> Result<Archive, CliError>
     let entries = files::everything(dir)?;
     let partial = to.with_extension(format!("{:016x}.partial", rand::random::<u64>()));
     let packed = create(&partial).and_then(|file| {
-        let blob = write(dir, &entries, None, &file)?;
+        let blob = write_and_hash(dir, &entries, None, (&file, &partial))?;
         let published = file.sync_all().and_then(|()| fs::rename(&partial, to));
         published.map_err(ArchiveError::io(to))?;
         Ok(blob)
@@ -110,11 +110,11 @@ pub(super) fn pack_code(
     let mut retries = 1..ATTEMPTS;
     loop {
         let (listing, file) = (list()?, unnamed_file()?);
-        let blob = match write(dir, &listing.entries, extra, &file) {
+        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        let blob = match write_and_hash(dir, &listing.entries, extra, (&file, &path)) {
             Err(PackError::Changed(_)) if retries.next().is_some() => continue,
             written => written?,
         };
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
         return Ok(Code {
             archive: Archive { path, blob },
             listing,
@@ -134,12 +134,19 @@ fn unnamed_file() -> Result<File, PackError> {
     Ok(file)
 }
 
-fn write(
+/// Writes the archive to an empty file, which can also be opened at `path`.
+fn write_and_hash(
     dir: &Path,
     entries: &[Entry],
     extra: Option<(&str, &str)>,
-    mut file: &File,
+    (file, path): (&File, &Path),
 ) -> Result<Blob, PackError> {
+    let (blob, written) = digest_during(path, || write(dir, entries, extra, file));
+    written?;
+    Ok(blob.map_err(ArchiveError::io(dir))?)
+}
+
+fn write(dir: &Path, entries: &[Entry], extra: Option<(&str, &str)>, file: &File) -> Result<(), PackError> {
     let total = entries.iter().map(Entry::bytes).fold(0, u64::saturating_add);
     if total > MAX_BUNDLE_BYTES {
         return Err(ArchiveError::TooLarge(MAX_BUNDLE_BYTES).into());
@@ -172,8 +179,7 @@ fn write(
         )?;
     }
     let finished = packer.finish().and_then(|out| out.finish()?.flush());
-    finished.and_then(|()| file.rewind()).map_err(&unwritable)?;
-    Ok(digest::of(file).map_err(&unwritable)?)
+    Ok(finished.map_err(&unwritable)?)
 }
 
 fn add_file(
