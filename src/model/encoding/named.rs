@@ -56,10 +56,30 @@ impl de::Error for NamedError {
     }
 }
 
+/// Field names that are usually looked up in their order. Each search starts after the last match.
+#[derive(Debug)]
+struct Names {
+    all: &'static [&'static str],
+    next: usize,
+}
+
+impl Names {
+    fn new(all: &'static [&'static str]) -> Self {
+        Self { all, next: 0 }
+    }
+
+    fn find(&mut self, name: &[u8]) -> Option<&'static str> {
+        let mut order = (self.next..self.all.len()).chain(0..self.next);
+        let at = order.find(|at| self.all[*at].as_bytes() == name)?;
+        self.next = at + 1;
+        Some(self.all[at])
+    }
+}
+
 /// Writes a struct; `omit` are the fields that are left out when they are empty.
 #[derive(Debug)]
 pub struct Writer {
-    omit: &'static [&'static str],
+    omit: Names,
     out: Vec<u8>,
 }
 
@@ -67,6 +87,7 @@ impl Writer {
     /// Nothing is written yet.
     pub fn new(omit: &'static [&'static str]) -> Self {
         let out = Vec::with_capacity(512);
+        let omit = Names::new(omit);
         Self { omit, out }
     }
 
@@ -88,7 +109,7 @@ impl Writer {
         let out = std::mem::take(&mut self.out);
         self.out = postcard::to_extend(value, out)?;
         let written = self.out.len() - at - 1;
-        if &self.out[at + 1..] == EMPTY && self.omit.contains(&name) {
+        if &self.out[at + 1..] == EMPTY && self.omit.find(name.as_bytes()).is_some() {
             self.out.truncate(start);
         } else if written < 0x80 {
             self.out[at] = written as u8;
@@ -279,7 +300,7 @@ impl<'de> de::Deserializer<'de> for Reader<'de> {
     ) -> Result<V::Value, NamedError> {
         visitor.visit_map(Fields {
             reader: self,
-            known,
+            known: Names::new(known),
             value: EMPTY,
         })
     }
@@ -296,7 +317,7 @@ impl<'de> de::Deserializer<'de> for Reader<'de> {
 
 struct Fields<'de> {
     reader: Reader<'de>,
-    known: &'static [&'static str],
+    known: Names,
     /// Of the field whose name was read last.
     value: &'de [u8],
 }
@@ -308,7 +329,7 @@ impl<'de> MapAccess<'de> for Fields<'de> {
         while !self.reader.left.is_empty() {
             let name = self.reader.piece()?;
             self.value = self.reader.piece()?;
-            if let Some(name) = self.known.iter().find(|known| known.as_bytes() == name) {
+            if let Some(name) = self.known.find(name) {
                 let name: de::value::StrDeserializer<'_, NamedError> = name.into_deserializer();
                 return seed.deserialize(name).map(Some);
             }

@@ -121,3 +121,11 @@ fn for_people_it_is_what_was_derived_and_as_strict() {
     let error = serde_json::from_value::<Now>(json).unwrap_err().to_string();
     assert!(error.contains("unknown field"), "{error}");
 }
+
+#[test]
+fn fields_are_read_in_any_order() {
+    let fields = b"\x05grace\x01\x03\x04args\x03\x01\x01x\x04name\x02\x01a";
+    let bytes = [&[fields.len() as u8], &fields[..]].concat();
+    let Now { name, args, grace } = postcard::from_bytes(&bytes).unwrap();
+    assert_eq!((&*name, args, grace), ("a", vec!["x".into()], 3));
+}

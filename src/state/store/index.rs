@@ -1,14 +1,14 @@
 //! The indexes of the tables. Each change updates them. They are not in snapshots, and are rebuilt when one is loaded.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, thread};
 
 use imbl::{OrdMap, OrdSet};
 
-use super::journal::Journal;
+use super::{journal::Journal, parallel::Job};
 use crate::{
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, HostName, InputKey, JoinTokenId, MigrationId,
-        Name, NamespaceName, PlacementId, PlacementRole, ReplicaId, Resources, Timestamp,
+        Name, NamespaceName, Placement, PlacementId, PlacementRole, ReplicaId, Resources, Timestamp,
     },
     state::{
         ByState, State,
@@ -18,6 +18,9 @@ use crate::{
         migrations::drain_index::DrainIndex,
     },
 };
+
+/// From this many placements on, they are indexed on a thread of their own.
+const MANY_PLACEMENTS: usize = 1_000;
 
 /// What can be computed from the tables, kept for speed.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -108,7 +111,7 @@ impl State {
             index.note_container(container);
             index.by_state.note_container(container.state);
         }
-        self.index_agents(&mut index);
+        self.index_agents_and_placements(&mut index);
         for (id, engine) in &self.engines {
             index.engine_names.insert(engine.name.clone(), *id);
         }
@@ -131,14 +134,39 @@ impl State {
 
     /// Indexes the agents and their placements in key order. Ids are random, so with any other order each lookup and each
     /// insertion in a large state misses the processor's caches.
-    fn index_agents(&self, index: &mut Index) {
+    fn index_agents_and_placements(&self, index: &mut Index) {
         let mut placements: Vec<_> = self
             .placements
             .values()
             .map(|one| (one.replica, &**one))
             .collect();
         placements.sort_unstable_by_key(|(replica, _)| *replica);
-        let mut placements = placements.into_iter().peekable();
+        let (placements, with_containers) = (&placements[..], index.clone());
+        let placed = thread::scope(|scope| {
+            let placed = Job::start(scope, placements.len() >= MANY_PLACEMENTS, move || {
+                let mut placed = with_containers;
+                for (_, one) in placements {
+                    placed.note_placement(one, self.holding(one).as_deref());
+                }
+                placed
+            });
+            self.index_agents(placements, index);
+            placed.join()
+        });
+        // These are the fields that `note_placement` writes.
+        index.restarts += placed.restarts;
+        index.placed_agents = placed.placed_agents;
+        index.placed = placed.placed;
+        index.by_replica = placed.by_replica;
+        index.displaced = placed.displaced;
+        index.failing_saves = placed.failing_saves;
+        index.shared_memory = placed.shared_memory;
+        index.draining = placed.draining;
+    }
+
+    /// `placements` are sorted by replica.
+    fn index_agents(&self, placements: &[(ReplicaId, &Placement)], index: &mut Index) {
+        let mut placements = placements.iter().copied().peekable();
         let mut names = Vec::with_capacity(self.agents.len());
         for agent in self.agents.values() {
             names.push((agent.spec.name.clone(), agent.id));
@@ -149,7 +177,6 @@ impl State {
             for (id, replica) in agent.replica_ids().zip(agent.replicas.iter()) {
                 let mut active = None;
                 while let Some((owner, placement)) = placements.next_if(|(owner, _)| *owner <= id) {
-                    index.note_placement(placement, self.holding(placement).as_deref());
                     if owner == id && placement.role == PlacementRole::Active {
                         active = Some(placement);
                     }
@@ -159,8 +186,6 @@ impl State {
                 index.note_replica(id, Some(agent), active);
             }
         }
-        // Only a state that violates the invariants has placements without a replica.
-        placements.for_each(|(_, one)| index.note_placement(one, self.holding(one).as_deref()));
         names.sort_unstable();
         index.agent_names = names.into_iter().collect();
     }

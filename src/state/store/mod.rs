@@ -6,6 +6,7 @@ pub(super) mod idempotency;
 pub(super) mod import;
 pub(super) mod index;
 mod journal;
+mod parallel;
 pub(super) mod part;
 pub(super) mod sections;
 mod snapshot;

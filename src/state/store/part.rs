@@ -6,6 +6,9 @@ use std::io;
 use super::sections::{Section, SnapshotError, Writer};
 use crate::{model::ObjectKind, state::State};
 
+/// A decoded section, which sets its field of a state.
+pub(in crate::state) type Decoded = Box<dyn FnOnce(&mut State) + Send>;
+
 /// A field of the state.
 pub(in crate::state) struct Part {
     /// Its section in snapshots.
@@ -13,7 +16,7 @@ pub(in crate::state) struct Part {
     /// Who waits for changes of such objects is woken when it changes.
     pub kinds: &'static [ObjectKind],
     pub write: fn(&State, &mut Writer<'_>) -> io::Result<()>,
-    pub read: fn(&mut State, &Section) -> Result<(), SnapshotError>,
+    pub read: fn(&Section) -> Result<Decoded, SnapshotError>,
     pub differs: fn(&State, &State) -> bool,
 }
 
@@ -25,9 +28,9 @@ macro_rules! part {
             section: $section,
             kinds: &[$($crate::model::ObjectKind::$kind)?],
             write: |state, out| out.part($section, 1, &state.$field),
-            read: |state, section| {
-                state.$field = section.$form(1)?;
-                Ok(())
+            read: |section| {
+                let value = section.$form(1)?;
+                Ok(Box::new(move |state: &mut $crate::state::State| state.$field = value))
             },
             differs: |one, other| one.$field != other.$field,
         }

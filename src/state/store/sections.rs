@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Little-endian. The blocks of a section are its rows in postcard form, cut anywhere; so a writer never holds more
-//! than one block, and a reader no more than one section. The CRC-32 covers all of a section before it.
+//! than one block, and a reader only the sections that it is decoding. The CRC-32 covers all of a section before it.
 //!
 //! An empty table has no section. A version of Quorate that has more tables than another one therefore writes what the
 //! other can read until something is in them, which is after the cluster version was raised. Who meets a section that
@@ -244,6 +244,11 @@ impl<R: Read> Reader<R> {
 impl Section {
     pub(in crate::state) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Whether decoding it takes much longer than starting a thread.
+    pub(super) fn is_large(&self) -> bool {
+        self.rows.len() > 4 * BLOCK
     }
 
     /// What is in it. `newest` is the last version of this section that is known here.

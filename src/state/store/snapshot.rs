@@ -2,11 +2,16 @@
 //!
 //! Whatever can be computed from the tables is not in it.
 
-use std::io::{self, Read, Write};
+use std::{
+    io::{self, Read, Write},
+    sync::Arc,
+    thread,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
+    parallel::Job,
     sections::{Reader, SnapshotError, Writer},
     touched::TableRevisions,
 };
@@ -65,15 +70,22 @@ impl State {
     pub fn read_from(from: impl Read) -> Result<Self, SnapshotError> {
         let mut state = Self::default();
         let mut sections = Reader::new(from);
-        while let Some(section) = sections.next()? {
-            if section.name() == "head" {
-                state.set_head(section.value(1)?);
-            } else if let Some(part) = PARTS.iter().find(|part| part.section == section.name()) {
-                (part.read)(&mut state, &section)?;
-            } else {
-                section.pass_over()?;
+        thread::scope(|scope| {
+            let mut parts = Vec::new();
+            while let Some(section) = sections.next()? {
+                if section.name() == "head" {
+                    state.set_head(section.value(1)?);
+                } else if let Some(part) = PARTS.iter().find(|part| part.section == section.name()) {
+                    let (is_large, section) = (section.is_large(), Arc::new(section));
+                    parts.push(Job::start(scope, is_large, move || (part.read)(&section)));
+                } else {
+                    section.pass_over()?;
+                }
             }
-        }
+            parts
+                .into_iter()
+                .try_for_each(|part| part.join().map(|set| set(&mut state)))
+        })?;
         sections.had("head")?;
         planted!(DropDedupOnSnapshot => state.answers = super::idempotency::IdempotencyCache::default(););
         state.index = state.compute_index();

@@ -335,3 +335,20 @@ fn the_cluster_version_of_a_snapshot_is_known_from_its_beginning_alone() {
     assert_eq!(State::version_of(&*bytes).unwrap(), 7);
     assert!(State::version_of(&bytes[..9]).is_err());
 }
+
+#[test]
+fn a_snapshot_that_is_loaded_by_several_threads_gives_the_same_state() {
+    let mut fixture = StateFixture::with_containers(3);
+    fixture.unchecked = true;
+    for agent in 1..=1_100 {
+        fixture
+            .deploy(agent, |spec| spec.args = vec!["x".repeat(300)])
+            .unwrap();
+        assert!(fixture.place(agent, 1 + agent % 3));
+    }
+    let mut bytes = Vec::new();
+    fixture.state.write_to(&mut bytes).unwrap();
+    let loaded = State::read_from(&bytes[..]).unwrap();
+    assert!(loaded.agents == fixture.state.agents && loaded.placements == fixture.state.placements);
+    assert!(loaded.index == fixture.state.index);
+}
