@@ -5,8 +5,6 @@
 
 use std::io::{self, BufReader, Read, Seek};
 
-use flate2::CrcReader;
-
 use super::PART;
 use crate::model::{BlobId, digest};
 
@@ -22,15 +20,36 @@ impl Checksum {
     pub(super) fn with_id(content: impl Read) -> io::Result<(BlobId, Self)> {
         let mut content = CrcReader::new(content);
         let blob = digest::of(&mut content)?;
-        let (bytes, crc) = (blob.bytes, content.crc().sum());
+        let (bytes, crc) = (blob.bytes, content.crc.finalize());
         Ok((blob.id, Self { bytes, crc }))
     }
 
     fn of(content: impl Read) -> io::Result<Self> {
         let mut content = BufReader::with_capacity(PART / 4, CrcReader::new(content));
         let bytes = io::copy(&mut content, &mut io::sink())?;
-        let crc = content.get_ref().crc().sum();
+        let crc = content.into_inner().crc.finalize();
         Ok(Self { bytes, crc })
+    }
+}
+
+/// Computes the CRC-32 of the bytes that are read through it.
+struct CrcReader<R> {
+    inner: R,
+    crc: crc32fast::Hasher,
+}
+
+impl<R> CrcReader<R> {
+    fn new(inner: R) -> Self {
+        let crc = crc32fast::Hasher::new();
+        Self { inner, crc }
+    }
+}
+
+impl<R: Read> Read for CrcReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.inner.read(buffer)?;
+        self.crc.update(&buffer[..read]);
+        Ok(read)
     }
 }
 
