@@ -24,7 +24,8 @@
 //!   current state: a placement list that is superseded before sending starts is never sent.
 //! - A heartbeat is acknowledged only after the leader has recorded it for failure detection and a quorum has confirmed
 //!   the leader, and only if it comes from the runner process that is recorded in the leader's state.
-//! - A session's first placement list comes from a state in which the session is open.
+//! - A session's first placement list comes from a state in which the session is open. When many sessions open together, their
+//!   first lists are sent in turn, and heartbeats are acknowledged meanwhile.
 //! - A container has one session with one manager. A later session, with any manager, closes the earlier one.
 //!   `state` decides which runner process may open a session.
 //! - A client without a certificate may send one request of at most 64 KiB, within 5 seconds of connecting. It receives one
@@ -63,6 +64,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use self::deprecated::*;
 use self::{
     access::limits::RunnerLimitsTable,
+    connection::pacer::Pacer,
     liveness::{fan_in::FanIn, heartbeats::Heartbeats},
 };
 pub use self::{
@@ -119,6 +121,9 @@ struct Core {
     keyring: Arc<Keyring>,
     roster: Arc<SessionRegistry>,
     heartbeats: Heartbeats,
+    /// Paces the comparison of hellos with the state. It has the larger share, because an opening has a deadline.
+    hellos: Pacer,
+    first_lists: Pacer,
     complaints: Complaints,
     allowances: RunnerLimitsTable,
     samples: Arc<Samples>,
@@ -177,6 +182,8 @@ impl SessionServer {
             keyring,
             roster,
             heartbeats: Heartbeats::default(),
+            hellos: Pacer::new(70),
+            first_lists: Pacer::new(30),
             complaints: Complaints::default(),
             allowances: RunnerLimitsTable::default(),
             samples,

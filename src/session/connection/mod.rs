@@ -6,6 +6,7 @@ mod end;
 pub(super) mod introduction;
 pub(super) mod open;
 pub(super) mod outbox;
+pub(super) mod pacer;
 pub(super) mod rebalance;
 pub(super) mod registry;
 pub(super) mod serve;

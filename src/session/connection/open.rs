@@ -168,11 +168,17 @@ async fn open(
         }
     }
     let late = |error: ReadError| Refusal::for_now(error.to_string());
-    // Whatever this runner was told of is in this state: it was, before it asked for this session.
-    let state = core.consensus.at_least(known, deadline).await.map_err(late)?;
-    let mut placements = state.abandoned_placements(id, &hello.placements);
-    let held = hello.placements.into_iter();
-    placements.extend(held.filter(|report| state.report_matters(id, report)));
+    // This state has every placement that the runner received before it asked for this session.
+    core.consensus.at_least(known, deadline).await.map_err(late)?;
+    let placements = {
+        let _turn = core.hellos.turn().await;
+        let state = core.consensus.state();
+        desired::standing(&state, id, boot, opened)?;
+        let mut placements = state.abandoned_placements(id, &hello.placements);
+        let held = hello.placements.into_iter();
+        placements.extend(held.filter(|report| state.report_matters(id, report)));
+        placements
+    };
     for reports in placements.chunks(reports::BATCH) {
         let report = author.report(reports.iter().cloned().map(bounded).collect());
         known = told(author, &report).await?;

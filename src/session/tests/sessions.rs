@@ -105,6 +105,23 @@ async fn a_heartbeat_is_counted_and_acknowledged() {
     bench.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_are_acknowledged_while_the_first_list_waits_for_its_turn() {
+    let bench = Bench::start().await;
+    let runner = bench.runner("box-1").await;
+    drop(bench.session(&runner, 5).await);
+    bench.agent(1, runner.id).await;
+    let turn = bench.server.core.first_lists.turn().await;
+    let mut peer = bench.hello(&runner, 5).await;
+    peer.welcome().await;
+    peer.send(FromRunner::Heartbeat { seq: 1, applied: 0 }).await;
+    assert_eq!(peer.read().await, FromManager::HeartbeatAck { seq: 1 });
+    bench.agent(2, runner.id).await;
+    drop(turn);
+    assert_eq!(peer.desired().await.1.len(), 2);
+    bench.stop().await;
+}
+
 /// A dead runner that was fenced was ready again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_of_a_start_that_does_not_count_is_not_counted() {

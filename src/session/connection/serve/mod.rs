@@ -4,28 +4,29 @@
 //! sent before has gone out. Reading goes on while a write waits, so two sides that both write never
 //! wait for each other.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+mod incoming;
 
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::FusedFuture, poll};
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until},
 };
 
-use super::{channel::Channel, end::SessionEnd, open::SessionParams, outbox::Outbox, registry::Handle};
+use super::{
+    channel::Channel, end::SessionEnd, open::SessionParams, outbox::Outbox, pacer::Turn, registry::Handle,
+};
 use crate::{
     command::Rejection,
     model::{
-        session::{DETACHED_VERSION, FromManager, FromRunner, PlacementReport},
+        session::{DETACHED_VERSION, FromManager},
         whole_millis,
     },
     session::{
         Core, Refusal,
         access::{
             certificates::{self, CertificateRenewal},
-            limits::TooMuch,
             proposer::RunnerProposer,
         },
         agents::{desired, list::Lists, reports::Reports},
@@ -35,7 +36,7 @@ use crate::{
         },
         liveness::echo::Echo,
         tails::TailIntake,
-        telemetry::{self, SentTelemetry},
+        telemetry::SentTelemetry,
     },
 };
 
@@ -44,12 +45,6 @@ const IDLE: Duration = Duration::from_secs(30);
 
 /// Without any byte of what is to be sent going out.
 const WRITE: Duration = Duration::from_secs(10);
-
-/// For a goodbye to be put into the log.
-const LEAVING: Duration = Duration::from_secs(5);
-
-/// Frames that are taken together at most.
-const TOGETHER: u64 = 256;
 
 /// Bytes of a list that wait to go out, about: an acknowledgement is never behind more.
 const AHEAD: usize = 256 << 10;
@@ -135,13 +130,15 @@ impl<'a> Session<'a> {
         if let Some(frame) = self.channel.early.take() {
             self.take_all(frame).await?;
         }
+        let core = self.core;
+        let mut queued = pin!(core.first_lists.turn().fuse());
+        let mut turn = queued.as_mut().now_or_never();
         loop {
-            self.refresh()?;
+            self.refresh(turn.take())?;
             let stuck_at = self.stuck_at();
             let deaf_until = self.deaf_until.filter(|until| *until > Instant::now());
             let (key, output_due) = (self.terms.key, self.output.acknowledge_at);
             let Self {
-                core,
                 handle,
                 author,
                 channel: Channel { reader, writer, .. },
@@ -170,8 +167,14 @@ impl<'a> Session<'a> {
             };
             tokio::select! {
                 frame = reader.read(), if deaf_until.is_none() => {
-                    let frame = frame?.ok_or(SessionEnd::Closed)?;
-                    self.take_all(frame).await?;
+                    let mut handling = pin!(self.take_all(frame?.ok_or(SessionEnd::Closed)?));
+                    if poll!(&mut handling)?.is_pending() {
+                        // The frame needs a log entry. Leave the queue meanwhile, so that other sessions do not wait for it.
+                        if !queued.is_terminated() {
+                            queued.set(core.first_lists.turn().fuse());
+                        }
+                        handling.await?;
+                    }
                 }
                 () = sleep_until(deaf_until.unwrap_or(stuck_at)), if deaf_until.is_some() => {}
                 sent = writer.flush(), if unsent => {
@@ -179,6 +182,7 @@ impl<'a> Session<'a> {
                     self.sending = None;
                 }
                 () = sleep_until(output_due.unwrap_or(stuck_at)), if output_due.is_some() && !unsent => {}
+                granted = &mut queued => turn = Some(granted),
                 () = handle.woken() => {}
                 Ok(()) = managers.changed(), if !unsent => managers.mark_changed(),
                 rejection = reports.run(report) => return Err(over(&rejection).into()),
@@ -235,13 +239,16 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Prepares what is due to be sent, once what was sent before has gone out.
-    fn refresh(&mut self) -> Result<(), SessionEnd> {
+    /// Queues the frames that are due, once the earlier ones are sent. The first list needs a `turn`.
+    fn refresh(&mut self, turn: Option<Turn<'_>>) -> Result<(), SessionEnd> {
         if self.handle.is_replaced() {
             return Err(desired::replaced().into());
         }
-        // The welcome and the first list go together.
-        if self.channel.writer.pending() > 0 && self.lists.begun() {
+        if !self.lists.begun() {
+            let (state, handle) = (self.core.consensus.objects(), &self.handle);
+            desired::standing(&state, handle.container, handle.boot, self.terms.opened)?;
+        }
+        if self.channel.writer.pending() > 0 && turn.is_none() {
             return Ok(());
         }
         let (seq, lease) = self.handle.lease();
@@ -258,7 +265,8 @@ impl<'a> Session<'a> {
         if let Some(frame) = self.telemetry.next(self.core, self.terms.version) {
             self.push(&frame)?;
         }
-        if !self.lists.under_way() && (self.handle.take_changed() || self.lists.lacks_key) {
+        let may_begin = turn.is_some() || self.lists.begun() && !self.lists.under_way();
+        if may_begin && (self.handle.take_changed() || self.lists.lacks_key) {
             self.begin_list()?;
         }
         while self.channel.writer.pending() < AHEAD
@@ -310,129 +318,6 @@ impl<'a> Session<'a> {
             self.push(&FromManager::Echo { number })?;
         }
         Ok(())
-    }
-
-    /// Takes a frame and all that have arrived with it.
-    async fn take_all(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
-        if self.terms.not_after <= SystemTime::now() {
-            return Err(Refusal::for_now("the runner's certificate has expired").into());
-        }
-        self.heard = Instant::now();
-        self.take(frame).await?;
-        let mut frames = 1;
-        while frames < TOGETHER
-            && let Some(frame) = self.channel.reader.buffered()?
-        {
-            self.take(frame).await?;
-            frames += 1;
-        }
-        let taken = self.channel.reader.taken();
-        let more = taken - std::mem::replace(&mut self.taken, taken);
-        match self.author.allowance.hear(frames, more) {
-            Ok(wait) => self.deaf_until = Some(Instant::now() + wait),
-            Err(TooMuch) => return Err(self.cut_off().await),
-        }
-        Ok(())
-    }
-
-    /// Sends a runner away that says too much, and has its container's record say so.
-    async fn cut_off(&mut self) -> SessionEnd {
-        let reason = "the runner exceeded its rate limit for too long";
-        let cut_off = self.author.cut_off(reason);
-        // Unconfirmed, it is sent away all the same.
-        let _ = timeout(LEAVING, self.author.insist(&cut_off)).await;
-        Refusal::for_now(format!("this session was cut off: {reason}")).into()
-    }
-
-    async fn take(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
-        match frame {
-            FromRunner::Heartbeat { seq, .. } => {
-                self.core.roster.note_heartbeat();
-                self.core.heartbeats.beat(&self.handle, seq);
-                Ok(())
-            }
-            FromRunner::Report(report) => self.report(report),
-            FromRunner::Sample(sample) => {
-                self.core.samples.take(self.handle.container, &sample);
-                Ok(())
-            }
-            FromRunner::Output(chunks) => {
-                let (tails, state) = (self.core.streams.tails(), self.core.consensus.objects());
-                Ok(self.output.accept(tails, &state, self.handle.container, chunks)?)
-            }
-            FromRunner::Dropped { bytes } => {
-                telemetry::count_dropped(bytes);
-                Ok(())
-            }
-            FromRunner::Exported(report) => {
-                self.telemetry.count_exported(self.handle.container, &report);
-                Ok(())
-            }
-            FromRunner::Assessed(found) => {
-                self.assessed.waiting.add(self.handle.container, found);
-                Ok(())
-            }
-            FromRunner::Echo { number } => {
-                self.rivalry.waiting.back(number);
-                if let Some(trip) = self.echo.back(number, Instant::now()) {
-                    self.handle.echoed(trip);
-                }
-                Ok(())
-            }
-            FromRunner::Renew { csr } => self.renew(&csr),
-            FromRunner::Renewed => {
-                self.certified.waiting.keeps();
-                Ok(())
-            }
-            FromRunner::WantStreams => {
-                self.handle.streams.ask();
-                Ok(())
-            }
-            FromRunner::Drain => self.drain().await,
-            FromRunner::Goodbye => Err(self.leave().await),
-            FromRunner::Enroll { .. }
-            | FromRunner::JoinManager { .. }
-            | FromRunner::Hello { .. }
-            | FromRunner::CallsOnly { .. }
-            | FromRunner::Streams { .. } => Err(Refusal::for_now("this session is already open").into()),
-        }
-    }
-
-    fn report(&mut self, report: PlacementReport) -> Result<(), SessionEnd> {
-        let state = Arc::clone(&self.core.consensus.objects());
-        // It was told of all its placements here, or before it came. What would change nothing is worth no entry.
-        if !state.report_matters(self.handle.container, &report) || self.reports.waiting.add(report) {
-            return Ok(());
-        }
-        Err(Refusal::for_now("the runner reported more placements than a container can have").into())
-    }
-
-    fn renew(&mut self, csr: &str) -> Result<(), SessionEnd> {
-        let container = self.handle.container;
-        let state = Arc::clone(&self.core.consensus.objects());
-        desired::standing(&state, container, self.handle.boot, self.terms.opened)?;
-        let certified = &mut self.certified.waiting;
-        match certified.renew(self.core, container, &mut self.terms, csr)? {
-            Some(chain) => self.push(&FromManager::Certificate { container, chain }),
-            None => Ok(()),
-        }
-    }
-
-    /// The runner is to end. It says so again in its next session.
-    async fn drain(&mut self) -> Result<(), SessionEnd> {
-        let drained = timeout(LEAVING, self.author.insist(&self.author.drain())).await;
-        let late = |_| Refusal::for_now("the managers did not confirm the drain in time").into();
-        drained.map(drop).map_err(late)
-    }
-
-    /// The runner has stopped its agents; they may start elsewhere at once.
-    async fn leave(&mut self) -> SessionEnd {
-        let leave = self.author.leave();
-        // Unconfirmed, the leader finds its silence, only later.
-        match timeout(LEAVING, self.author.insist(&leave)).await {
-            Ok(_) => SessionEnd::Left,
-            Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
-        }
     }
 
     fn push(&mut self, frame: &FromManager) -> Result<(), SessionEnd> {

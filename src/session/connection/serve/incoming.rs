@@ -1,0 +1,145 @@
+//! Handles the frames that a runner sends in an open session.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::time::{Instant, timeout};
+
+use super::{Session, SessionEnd};
+use crate::{
+    model::session::{FromManager, FromRunner, PlacementReport},
+    session::{Refusal, access::limits::TooMuch, agents::desired, telemetry},
+};
+
+/// The timeout for committing a goodbye, a drain or a cut-off.
+const LEAVING: Duration = Duration::from_secs(5);
+
+/// The most frames that are handled together.
+const TOGETHER: u64 = 256;
+
+impl Session<'_> {
+    /// Takes a frame and all that have arrived with it.
+    pub(super) async fn take_all(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
+        if self.terms.not_after <= SystemTime::now() {
+            return Err(Refusal::for_now("the runner's certificate has expired").into());
+        }
+        self.heard = Instant::now();
+        self.take(frame).await?;
+        let mut frames = 1;
+        while frames < TOGETHER
+            && let Some(frame) = self.channel.reader.buffered()?
+        {
+            self.take(frame).await?;
+            frames += 1;
+        }
+        let taken = self.channel.reader.taken();
+        let more = taken - std::mem::replace(&mut self.taken, taken);
+        match self.author.allowance.hear(frames, more) {
+            Ok(wait) => self.deaf_until = Some(Instant::now() + wait),
+            Err(TooMuch) => return Err(self.cut_off().await),
+        }
+        Ok(())
+    }
+
+    /// Sends a runner away that says too much, and has its container's record say so.
+    async fn cut_off(&mut self) -> SessionEnd {
+        let reason = "the runner exceeded its rate limit for too long";
+        let cut_off = self.author.cut_off(reason);
+        // Unconfirmed, it is sent away all the same.
+        let _ = timeout(LEAVING, self.author.insist(&cut_off)).await;
+        Refusal::for_now(format!("this session was cut off: {reason}")).into()
+    }
+
+    async fn take(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
+        match frame {
+            FromRunner::Heartbeat { seq, .. } => {
+                self.core.roster.note_heartbeat();
+                self.core.heartbeats.beat(&self.handle, seq);
+                Ok(())
+            }
+            FromRunner::Report(report) => self.report(report),
+            FromRunner::Sample(sample) => {
+                self.core.samples.take(self.handle.container, &sample);
+                Ok(())
+            }
+            FromRunner::Output(chunks) => {
+                let (tails, state) = (self.core.streams.tails(), self.core.consensus.objects());
+                Ok(self.output.accept(tails, &state, self.handle.container, chunks)?)
+            }
+            FromRunner::Dropped { bytes } => {
+                telemetry::count_dropped(bytes);
+                Ok(())
+            }
+            FromRunner::Exported(report) => {
+                self.telemetry.count_exported(self.handle.container, &report);
+                Ok(())
+            }
+            FromRunner::Assessed(found) => {
+                self.assessed.waiting.add(self.handle.container, found);
+                Ok(())
+            }
+            FromRunner::Echo { number } => {
+                self.rivalry.waiting.back(number);
+                if let Some(trip) = self.echo.back(number, Instant::now()) {
+                    self.handle.echoed(trip);
+                }
+                Ok(())
+            }
+            FromRunner::Renew { csr } => self.renew(&csr),
+            FromRunner::Renewed => {
+                self.certified.waiting.keeps();
+                Ok(())
+            }
+            FromRunner::WantStreams => {
+                self.handle.streams.ask();
+                Ok(())
+            }
+            FromRunner::Drain => self.drain().await,
+            FromRunner::Goodbye => Err(self.leave().await),
+            FromRunner::Enroll { .. }
+            | FromRunner::JoinManager { .. }
+            | FromRunner::Hello { .. }
+            | FromRunner::CallsOnly { .. }
+            | FromRunner::Streams { .. } => Err(Refusal::for_now("this session is already open").into()),
+        }
+    }
+
+    fn report(&mut self, report: PlacementReport) -> Result<(), SessionEnd> {
+        let state = Arc::clone(&self.core.consensus.objects());
+        // It was told of all its placements here, or before it came. What would change nothing is worth no entry.
+        if !state.report_matters(self.handle.container, &report) || self.reports.waiting.add(report) {
+            return Ok(());
+        }
+        Err(Refusal::for_now("the runner reported more placements than a container can have").into())
+    }
+
+    fn renew(&mut self, csr: &str) -> Result<(), SessionEnd> {
+        let container = self.handle.container;
+        let state = Arc::clone(&self.core.consensus.objects());
+        desired::standing(&state, container, self.handle.boot, self.terms.opened)?;
+        let certified = &mut self.certified.waiting;
+        match certified.renew(self.core, container, &mut self.terms, csr)? {
+            Some(chain) => self.push(&FromManager::Certificate { container, chain }),
+            None => Ok(()),
+        }
+    }
+
+    /// The runner is to end. It says so again in its next session.
+    async fn drain(&mut self) -> Result<(), SessionEnd> {
+        let drained = timeout(LEAVING, self.author.insist(&self.author.drain())).await;
+        let late = |_| Refusal::for_now("the managers did not confirm the drain in time").into();
+        drained.map(drop).map_err(late)
+    }
+
+    /// The runner has stopped its agents; they may start elsewhere at once.
+    async fn leave(&mut self) -> SessionEnd {
+        let leave = self.author.leave();
+        // Unconfirmed, the leader finds its silence, only later.
+        match timeout(LEAVING, self.author.insist(&leave)).await {
+            Ok(_) => SessionEnd::Left,
+            Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
+        }
+    }
+}
