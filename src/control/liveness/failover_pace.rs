@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    model::{Container, ContainerId, ContainerState, Domain},
+    model::{Container, ContainerId, Domain},
     state::State,
 };
 
@@ -30,11 +30,13 @@ pub(super) struct FailoverPace {
 
 impl FailoverPace {
     /// Releases the next machines if a round is due. `overdue` are the containers that would otherwise be lost or fenced.
+    /// `is_any_ready` considers only the ready containers that send heartbeats, because others may not be marked as suspect yet.
     pub(super) fn advance<'a>(
         &mut self,
         state: &State,
         overdue: impl Iterator<Item = &'a Container>,
         fleet: u32,
+        is_any_ready: bool,
         now: Instant,
     ) {
         if state.breaker().open.is_none() || state.breaker_holds() {
@@ -42,7 +44,7 @@ impl FailoverPace {
             return;
         }
         // If no container is ready, the managers themselves may be cut off, and the agents have nowhere to go.
-        if state.by_state().containers(ContainerState::Ready) == 0 {
+        if !is_any_ready {
             self.next_round = None;
         }
         if now < *self.next_round.get_or_insert(now + DELAY) {

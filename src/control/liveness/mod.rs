@@ -16,6 +16,7 @@
 mod breaker;
 #[cfg(test)]
 mod breaker_tests;
+mod budget;
 mod deprecated;
 mod earlier_fence;
 mod failover_pace;
@@ -257,18 +258,17 @@ impl Watched {
             tally = plan::tally(state.breaker(), windows, quiet().chain(calm));
         }
         let overdue = quiet().filter(|(container, quiet)| !container.fenced && quiet.silence >= windows.lost);
-        self.pace
-            .advance(state, overdue.map(|(container, _)| container), tally.fleet, now);
+        let (overdue, is_any_ready) = (overdue.map(|(container, _)| container), !self.calm.is_empty());
+        self.pace.advance(state, overdue, tally.fleet, is_any_ready, now);
         let is_mass = opening || state.breaker().open.is_some() || tally.is_mass(&windows.mass);
         let judged = signs.into_iter().filter_map(|(container, quiet, back_for)| {
             let one_of_many = is_mass && !self.pace.has_released(container.id);
             let judgement = plan::judge(container, quiet.silence, back_for, one_of_many, windows)?;
             Some((container.clone(), judgement))
         });
-        CheckResult {
-            verdicts: judged.collect(),
-            tally,
-        }
+        let mut verdicts = judged.collect();
+        budget::limit(&mut verdicts, state);
+        CheckResult { verdicts, tally }
     }
 
     /// Takes in which containers changed since the last look.

@@ -88,6 +88,39 @@ fn a_silence_goes_through_the_windows_once() {
 }
 
 #[test]
+fn crowded_containers_become_suspect_a_few_at_a_time() {
+    use crate::{
+        command::{AgentCommand, Binding},
+        model::{AgentId, ReplicaId},
+    };
+
+    let mut bench = Bench::new();
+    for n in 1..=3 {
+        bench.alone.ready(ContainerId(n), 7);
+        bench.alone.change(|fixture| {
+            fixture.deploy(n, |spec| spec.replicas = 1_000).unwrap();
+            let (first, agent) = (fixture.binding(n, n), AgentId(n));
+            let bindings = (1..=1_000).map(|ordinal| Binding {
+                replica: ReplicaId { agent, ordinal },
+                ..first
+            });
+            let place = AgentCommand::Place(bindings.collect());
+            fixture.apply(Command::Agent(place)).unwrap();
+        });
+    }
+    assert_eq!(bench.look(0.0), None);
+    let due = |bench: &mut Bench| {
+        let (state, now) = (bench.alone.state(), bench.at(4.0));
+        let timeouts = LivenessTimeouts::default();
+        let check = bench.watched.look(&state, &bench.table, &timeouts, false, now);
+        Vec::from_iter(check.verdicts.iter().map(|(container, _)| container.id.0))
+    };
+    assert_eq!(due(&mut bench), [1, 2]);
+    assert_eq!(bench.look(4.0), SUSPECT);
+    assert_eq!(due(&mut bench), [2, 3]);
+}
+
+#[test]
 fn a_heartbeat_that_is_repeated_is_no_new_one() {
     let mut bench = Bench::new();
     for tenth in 1..=40 {
