@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -142,13 +142,15 @@ pub struct Status {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub id: ManagerId,
-    /// The state as of the last entry. Apply holds the lock while it works through a chunk of entries,
+    /// The state as of the last entry. Apply holds the lock while it works through a slice of entries,
     /// others only while they clone, which costs a few reference counts.
     pub current: Mutex<State>,
     /// A version of it that readers share. Behind it by nothing but writes of configs: publishing a
     /// version makes the next writes copy what they touch, so it is done when someone looks.
     pub published: ArcSwap<State>,
     pub revision: AtomicU64,
+    /// Set while a starting manager replays its log. There are no readers yet, so the state can be changed without copying.
+    pub is_replaying: AtomicBool,
     /// What [`State::bytes`] was of the state in the last snapshot.
     pub in_snapshot: AtomicU64,
     pub replay_cost: ReplayCost,
@@ -184,6 +186,19 @@ impl Shared {
         let version = Arc::new((**current).clone());
         self.published.store(version.clone());
         version
+    }
+
+    pub fn publish_unless_replaying(&self, current: &MutexGuard<'_, State>) {
+        if !self.is_replaying.load(Ordering::Relaxed) {
+            self.publish(current);
+        }
+    }
+
+    /// Publishes the replayed state, and from now on every change.
+    pub fn finish_replay(&self) {
+        let current = self.lock();
+        self.is_replaying.store(false, Ordering::Relaxed);
+        self.publish(&current);
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {

@@ -1,6 +1,9 @@
 //! What waits for the tasks behind the handle.
 
-use std::sync::{Arc, Mutex, atomic::AtomicU64};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicBool, AtomicU64},
+};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -41,6 +44,7 @@ impl Shared {
             current: Mutex::new(State::default()),
             published: ArcSwap::from_pointee(State::default()),
             revision: AtomicU64::new(0),
+            is_replaying: AtomicBool::new(true),
             in_snapshot: AtomicU64::new(0),
             replay_cost: ReplayCost::default(),
             tables: TableWatches::default(),

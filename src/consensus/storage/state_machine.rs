@@ -7,6 +7,8 @@
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
+    vec::Drain,
 };
 
 use futures::{Stream, StreamExt};
@@ -14,7 +16,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
-use tokio::time::Instant;
+use tokio::{task::yield_now, time::Instant};
 
 use super::replay_cost::SnapshotStart;
 use crate::{
@@ -34,9 +36,11 @@ use crate::{
     state::{SnapshotError, State},
 };
 
-/// Entries applied in one go: bounds how long a reader waits for the lock, and the first answer of a
-/// large batch for its last.
+/// The most entries that are applied under one lock, so that the first responses of a large batch do not wait for the last.
 const CHUNK: usize = 64;
+
+/// After this time apply releases the lock and its thread, because one entry can change thousands of placements.
+const SLICE: Duration = Duration::from_millis(5);
 
 /// The state as raft sees it.
 pub(in crate::consensus) struct StateMachine {
@@ -45,6 +49,8 @@ pub(in crate::consensus) struct StateMachine {
     shared: Arc<Shared>,
     files: SnapshotFiles,
     fatal: Fatal,
+    /// [`SLICE`], except in a test.
+    slice: Duration,
 }
 
 /// Where snapshots are kept, once the log goes with them.
@@ -97,6 +103,7 @@ impl StateMachine {
             shared,
             files,
             fatal,
+            slice: SLICE,
         };
         if let Some(file) = machine.files.snapshots.latest() {
             let meta = decode_meta(&file)?;
@@ -117,32 +124,45 @@ impl StateMachine {
         }
         let mut current = self.shared.lock();
         *current = state;
-        self.shared.publish(&current);
+        self.shared.publish_unless_replaying(&current);
         self.announce(current.revision(), Tables::ALL);
     }
 
-    /// Applies a chunk, lets others see it, and only then answers.
-    fn apply_chunk(&mut self, chunk: &mut Vec<EntryResponder<TypeConfig>>) {
-        if chunk.is_empty() {
-            return;
+    /// Applies a chunk. `busy` is the time that apply has taken since it last yielded.
+    async fn apply_chunk(&mut self, chunk: &mut Vec<EntryResponder<TypeConfig>>, busy: &mut Duration) {
+        let mut entries = chunk.drain(..);
+        while entries.len() > 0 {
+            *busy += self.apply_slice(&mut entries);
+            if *busy >= self.slice {
+                *busy = Duration::ZERO;
+                yield_now().await;
+            }
         }
+    }
+
+    /// Applies entries until the slice is used up, makes them visible, and then responds. Returns the time that they took.
+    fn apply_slice(&mut self, entries: &mut Drain<'_, EntryResponder<TypeConfig>>) -> Duration {
         failpoint!("apply");
-        let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(chunk.len());
+        let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(entries.len());
         let mut current = self.shared.lock();
         let began = Instant::now();
         let (before, was_v2) = (*current.tables(), current.is_v2());
-        for (entry, responder) in chunk.drain(..) {
+        for (entry, responder) in entries {
             self.applied = Some(entry.log_id);
             let reply = apply_entry(&mut current, &mut self.membership, entry);
             answers.extend(responder.map(|responder| (responder, reply)));
+            if began.elapsed() >= self.slice {
+                break;
+            }
         }
         let (revision, touched) = (current.revision(), current.tables().since(&before));
         if touched.meets(Tables::OBJECTS) {
-            self.shared.publish(&current);
+            self.shared.publish_unless_replaying(&current);
         }
         let became_v2 = !was_v2 && current.is_v2();
         drop(current);
-        self.shared.replay_cost.add(began.elapsed());
+        let took = began.elapsed();
+        self.shared.replay_cost.add(took);
         if became_v2 {
             self.files.log.enable_journal();
         }
@@ -151,6 +171,7 @@ impl StateMachine {
         answers
             .into_iter()
             .for_each(|(responder, reply)| responder.send(reply));
+        took
     }
 
     /// Ends the process where only a newer program can go on: nothing of that was applied.
@@ -223,7 +244,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut chunk = Vec::with_capacity(CHUNK);
+        let (mut chunk, mut busy) = (Vec::with_capacity(CHUNK), Duration::ZERO);
         while let Some(next) = entries.next().await {
             let next = next.and_then(|next| match finalize::beyond(&next.0.payload) {
                 None => Ok(next),
@@ -232,15 +253,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             match next {
                 Ok(next) => chunk.push(next),
                 Err(error) => {
-                    self.apply_chunk(&mut chunk);
+                    self.apply_chunk(&mut chunk, &mut busy).await;
                     return Err(self.end_if_newer(error));
                 }
             }
             if chunk.len() == CHUNK {
-                self.apply_chunk(&mut chunk);
+                self.apply_chunk(&mut chunk, &mut busy).await;
             }
         }
-        self.apply_chunk(&mut chunk);
+        self.apply_chunk(&mut chunk, &mut busy).await;
         Ok(())
     }
 
@@ -309,5 +330,38 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             meta: self.meta.clone(),
             snapshot,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::{poll, stream};
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+    use crate::consensus::{Stores, types::Vote};
+
+    #[tokio::test]
+    async fn slow_entries_are_visible_one_by_one_and_other_tasks_run_between_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let fatal: Fatal = Arc::new(|why| panic!("{why}"));
+        let Stores { log, snapshots } = Stores::open(dir.path(), fatal.clone()).await.unwrap();
+        let shared = Arc::new(Shared::new(1).0);
+        let files = SnapshotFiles { snapshots, log };
+        let mut machine = StateMachine::open(shared.clone(), files, fatal).unwrap();
+        machine.slice = Duration::ZERO;
+        let entry = |index| {
+            let log_id = LogId::new(Vote::new_committed(1, 1).leader_id.to_committed(), index);
+            let payload = EntryPayload::Blank;
+            Ok((Entry { log_id, payload }, None))
+        };
+        let mut applying = pin!(machine.apply(stream::iter([1, 2, 3].map(entry))));
+        for revision in [1, 2, 3] {
+            assert!(poll!(&mut applying).is_pending());
+            assert_eq!(shared.state().revision(), revision);
+        }
+        applying.await.unwrap();
     }
 }
