@@ -186,8 +186,9 @@ const PARTS: &[Part] = &[
     part!(allocated, table "managers", Cluster),
     part!(configs, table "configs", Config),
     part!(containers, table "containers", Container),
-    part!(agents, table "agents", Agent),
-    part!(placements, table "placements", Placement),
+    // Changes of these two are found in `Written`, not by a comparison.
+    part!(agents, table "agents"),
+    part!(placements, table "placements"),
     part!(engines, table "engines", Engine),
     part!(tokens, table "tokens", Token),
     part!(join_tokens, table "join-tokens", JoinToken),

@@ -215,8 +215,8 @@ impl State {
         self.count_agent(&agent);
         let replicas = agent.replica_ids();
         let agent = Arc::new(agent);
-        self.written.agents.push(agent.id);
-        self.agents.insert(agent.id, agent.clone());
+        let old = self.agents.insert(agent.id, agent.clone());
+        self.written.agents.entry(agent.id).or_insert(old);
         self.follow_spec(&agent);
         self.follow_desired(&agent);
         replicas.for_each(|id| self.note_replica(id));
@@ -232,7 +232,7 @@ impl State {
             self.count_data(id, self.checkpoint_bytes(id), 0);
         }
         if let Some(old) = self.agents.remove(&id) {
-            self.written.agents.push(id);
+            self.written.agents.entry(id).or_insert_with(|| Some(old.clone()));
             self.index.forget_agent(&old);
             self.uncount_agent(&old);
             self.drop_checkpoints(id);

@@ -176,8 +176,8 @@ impl State {
     /// that is to be forgotten takes it along.
     pub(in crate::state) fn end_placement(&mut self, known: &Arc<Placement>, reason: Option<Arc<str>>) {
         self.index.forget_placement(known, self.holding(known).as_deref());
-        self.written.placements.push(known.id);
-        self.placements.remove(&known.id);
+        let old = self.placements.remove(&known.id);
+        self.written.placements.entry(known.id).or_insert(old);
         if known.role == PlacementRole::Active {
             self.release_letters(
                 known.replica,
@@ -250,8 +250,13 @@ impl State {
         let placement = Arc::new(placement);
         self.index
             .note_placement(&placement, self.holding(&placement).as_deref());
-        self.written.placements.push(placement.id);
-        self.placements.insert(placement.id, placement);
+        self.write_placement(placement);
+    }
+
+    fn write_placement(&mut self, placement: Arc<Placement>) {
+        let id = placement.id;
+        let old = self.placements.insert(id, placement);
+        self.written.placements.entry(id).or_insert(old);
     }
 
     pub(in crate::state) fn replace_placement(&mut self, old: &Arc<Placement>, mut new: Placement) {
@@ -268,8 +273,7 @@ impl State {
         new.version = self.revision;
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
         self.index.note_saves(&new);
-        self.written.placements.push(new.id);
-        self.placements.insert(new.id, Arc::new(new));
+        self.write_placement(Arc::new(new));
         self.touch_agent(old.replica.agent);
     }
 
@@ -333,7 +337,6 @@ pub(in crate::state) fn of_replica<'a>(
     placements: &'a Placements,
     by_replica: &'a ByReplica,
 ) -> impl Iterator<Item = &'a Arc<Placement>> {
-    // There are two at most, and `range` would allocate two cursors.
     let mut from = Some(0);
     let ids = std::iter::from_fn(move || {
         let (of, id) = by_replica.get_next(&(replica, PlacementId(from?)))?;
@@ -361,7 +364,6 @@ impl Index {
     }
 
     fn is_placed(&self, agent: AgentId) -> bool {
-        // Unlike a range, this does not allocate.
         let first = (ReplicaId { agent, ordinal: 0 }, PlacementId(0));
         let next = self.by_replica.get_next(&first);
         next.is_some_and(|(replica, _)| replica.agent == agent)

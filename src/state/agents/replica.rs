@@ -63,8 +63,12 @@ impl State {
 
     /// Gives an agent a new version.
     pub(super) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
-        let agent = Arc::make_mut(self.agents.get_mut(&id)?);
-        self.written.agents.push(id);
+        let agent = self.agents.get_mut(&id)?;
+        self.written
+            .agents
+            .entry(id)
+            .or_insert_with(|| Some(agent.clone()));
+        let agent = Arc::make_mut(agent);
         agent.version = self.revision;
         Some(agent)
     }
@@ -137,7 +141,7 @@ impl State {
     }
 }
 
-fn status(
+pub(in crate::state) fn status(
     cluster: &State,
     agent: &Agent,
     id: ReplicaId,

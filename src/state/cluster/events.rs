@@ -107,8 +107,8 @@ impl State {
             let all = of_container(old.as_deref(), new.as_deref(), command, reasons).into_iter();
             told.extend(all.map(|what| (Subject::Container(*id), name.clone(), what)));
         }
-        for change @ AgentChange { id, name, .. } in &changed.agents {
-            let both = before.agents.get(id).zip(self.agents.get(id));
+        for change @ AgentChange { id, name, was, .. } in &changed.agents {
+            let both = was.as_ref().zip(self.agents.get(id));
             let all = both
                 .into_iter()
                 .flat_map(|(old, new)| of_update(old, new, reasons));

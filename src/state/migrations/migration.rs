@@ -241,8 +241,9 @@ impl State {
     #[must_use]
     pub fn without(&self, placement: &Arc<Placement>) -> Self {
         let mut without = self.clone();
+        let before = without.before();
         without.end_placement(placement, None);
-        without.note_changes(&self.before(), false);
+        without.note_changes(&before, false);
         without
     }
 

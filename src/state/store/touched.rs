@@ -4,9 +4,13 @@
 //! forget to say it, and a command that changes nothing touches nothing, and wakes nobody who waits for a change. Only the
 //! cluster's own few fields are not compared: each accepted command about them counts as a change.
 //!
-//! Agents and placements are too many to search for differences, so their few writers record the keys in [`Written`].
+//! Agents and placements are too many to compare, and an old version of their tables would make each write copy a path of
+//! the tree. Their few writers record the old values in [`Written`] instead.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -14,10 +18,14 @@ use super::idempotency::IdempotencyCache;
 use crate::{
     model::{
         Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Migration,
-        MigrationId, Name, ObjectKind, Placement, PlacementId, Pool, PoolId, ReplicaId, Revision, Tables,
+        MigrationId, Name, ObjectKind, Placement, PlacementId, PlacementRole, Pool, PoolId, ReplicaId,
+        Revision, Tables,
     },
     state::{
-        Index, PARTS, State, access::audit::Audit, agents::replica::ReplicaStatus, cluster::events::Events,
+        Index, PARTS, State,
+        access::audit::Audit,
+        agents::replica::{self, ReplicaStatus},
+        cluster::events::Events,
     },
 };
 
@@ -50,11 +58,13 @@ impl TableRevisions {
     }
 }
 
-/// The keys of the agents and placements that the current command has written. Debug builds check that none is missing.
+/// The agents and placements that the current command has written, with their earlier values.
 #[derive(Debug, Clone, Default)]
 pub(in crate::state) struct Written {
-    pub agents: Vec<AgentId>,
-    pub placements: Vec<PlacementId>,
+    pub agents: BTreeMap<AgentId, Option<Arc<Agent>>>,
+    pub placements: BTreeMap<PlacementId, Option<Arc<Placement>>>,
+    /// The earlier state including these tables, with which debug builds check the recorded changes.
+    whole: Option<Arc<State>>,
 }
 
 /// An object as it was and as it is; `None` while it was not there.
@@ -73,6 +83,8 @@ pub(in crate::state) struct Changed {
 pub(in crate::state) struct AgentChange {
     pub id: AgentId,
     pub name: Name,
+    /// The agent before the command.
+    pub was: Option<Arc<Agent>>,
     /// Whether the agent is still there.
     pub remains: bool,
     /// Whether it had or has more than one replica.
@@ -82,27 +94,44 @@ pub(in crate::state) struct AgentChange {
 }
 
 impl State {
-    /// The state as it was, to compare with. Costs some reference counts. Left out is what would only be copied when
-    /// it changes, and compared with nothing.
-    pub(in crate::state) fn before(&self) -> Self {
-        Self {
+    /// Begins to record changes, and returns the parts of the state that [`Self::note_changes`] compares. Agents, placements and
+    /// indexes are not among them.
+    pub(in crate::state) fn before(&mut self) -> Self {
+        self.written = Written::default();
+        let before = Self {
+            agents: OrdMap::new(),
+            placements: OrdMap::new(),
             answers: IdempotencyCache::default(),
             events: Events::default(),
             audit: Audit::default(),
             refusals: Audit::default(),
-            index: Index {
-                by_replica: self.index.by_replica.clone(),
-                ..Index::default()
-            },
+            index: Index::default(),
             ..self.clone()
-        }
+        };
+        self.written.whole = cfg!(debug_assertions).then(|| {
+            let mut whole = before.clone();
+            (whole.agents, whole.placements) = (self.agents.clone(), self.placements.clone());
+            whole.index.by_replica = self.index.by_replica.clone();
+            Arc::new(whole)
+        });
+        before
     }
 
     /// Finds what a command about anything but configs has changed, counts it, and notes which tables that touched.
     pub(in crate::state) fn note_changes(&mut self, before: &Self, cluster: bool) -> Changed {
         let written = std::mem::take(&mut self.written);
-        let placements = changes_at(written.placements, &before.placements, &self.placements);
-        let agents = changes_at(written.agents, &before.agents, &self.agents);
+        let placements = changes_at(written.placements, &self.placements);
+        let agents = changes_at(written.agents, &self.agents);
+        if let Some(whole) = &written.whole {
+            assert!(
+                placements == changes(&whole.placements, &self.placements),
+                "a placement was not recorded"
+            );
+            assert!(
+                agents == changes(&whole.agents, &self.agents),
+                "an agent was not recorded"
+            );
+        }
         self.update_journal(before, &placements, &agents);
         let changed = Changed {
             containers: changes(&before.containers, &self.containers),
@@ -111,6 +140,12 @@ impl State {
             migrations: changes(&before.migrations, &self.migrations),
             pools: changes(&before.pools, &self.pools),
         };
+        if let Some(whole) = &written.whole {
+            for (was, is) in changed.agents.iter().flat_map(|agent| &agent.replicas) {
+                let id = was.as_ref().or(is.as_ref()).map(|status| status.id);
+                assert_eq!(*was, id.and_then(|id| whole.replica(id)));
+            }
+        }
         // Tables that are known to have changed are not compared again.
         let known = [
             (ObjectKind::Cluster, cluster),
@@ -140,33 +175,55 @@ impl State {
         agents: Vec<Change<AgentId, Agent>>,
         placements: &[Change<PlacementId, Placement>],
     ) -> Vec<AgentChange> {
-        let reported: BTreeSet<_> = placements
-            .iter()
-            .filter_map(|(_, was, is)| Some(is.as_ref().or(was.as_ref())?.replica))
-            .collect();
-        let changed = agents.into_iter().filter_map(|(id, was, is)| {
-            let (was, is) = (was.as_deref(), is.as_deref());
+        let mut reported: BTreeMap<ReplicaId, Vec<_>> = BTreeMap::new();
+        for change @ (_, was, is) in placements {
+            if let Some(placement) = is.as_ref().or(was.as_ref()) {
+                reported.entry(placement.replica).or_default().push(change);
+            }
+        }
+        let changed = agents.into_iter().filter_map(|(id, old, is)| {
+            let (was, is) = (old.as_deref(), is.as_deref());
             let larger = was.into_iter().chain(is).max_by_key(|one| one.replicas.len())?;
             let of = |ordinal| ReplicaId { agent: id, ordinal };
             let replicas = match was.zip(is).filter(|(was, is)| want_the_same(was, is)) {
                 Some((was, is)) => {
-                    let reported = reported.range(of(0)..=of(u32::MAX)).copied();
+                    let reported = reported.range(of(0)..=of(u32::MAX)).map(|(id, _)| *id);
                     BTreeSet::from_iter(was.replicas.differing(&is.replicas).map(of).chain(reported))
                 }
                 None => larger.replica_ids().collect(),
+            };
+            let statuses = |id: ReplicaId| {
+                let changes = reported.get(&id).map_or(&[][..], Vec::as_slice);
+                let earlier = was.and_then(|was| {
+                    let active = self.active_before(id, changes);
+                    Some(replica::status(before, was, id, was.replica(id.ordinal)?, active))
+                });
+                (earlier, self.replica(id))
             };
             Some(AgentChange {
                 id,
                 name: larger.spec.name.clone(),
                 remains: is.is_some(),
                 several: larger.replicas.len() > 1,
-                replicas: replicas
-                    .into_iter()
-                    .map(|id| (before.replica(id), self.replica(id)))
-                    .collect(),
+                replicas: replicas.into_iter().map(statuses).collect(),
+                was: old,
             })
         });
         changed.collect()
+    }
+
+    /// The active placement that a replica had before these changes of its placements.
+    fn active_before(
+        &self,
+        id: ReplicaId,
+        changes: &[&Change<PlacementId, Placement>],
+    ) -> Option<Arc<Placement>> {
+        let unchanged = self
+            .placements_of_replica(id)
+            .filter(|one| changes.iter().all(|(changed, ..)| *changed != one.id));
+        let all = unchanged.chain(changes.iter().filter_map(|(_, was, _)| was.as_ref()));
+        let active = all.filter(|one| one.role == PlacementRole::Active);
+        active.min_by_key(|one| one.id).cloned()
     }
 
     fn count(&mut self, changed: &Changed) {
@@ -212,21 +269,15 @@ fn changes<K: Ord + Copy, V: PartialEq>(
     items.collect()
 }
 
-/// Like [`changes`], for tables that can differ only at `keys`.
+/// Like [`changes`], from the earlier values of the keys that were `written`.
 fn changes_at<K: Ord + Copy, V: PartialEq>(
-    mut keys: Vec<K>,
-    before: &OrdMap<K, Arc<V>>,
+    written: BTreeMap<K, Option<Arc<V>>>,
     now: &OrdMap<K, Arc<V>>,
 ) -> Vec<Change<K, V>> {
-    keys.sort_unstable();
-    keys.dedup();
-    let pairs = keys.into_iter().map(|key| (key, before.get(&key), now.get(&key)));
-    let differing = pairs.filter(|(_, was, is)| was != is);
-    let found: Vec<_> = differing
-        .map(|(key, was, is)| (key, was.cloned(), is.cloned()))
-        .collect();
-    debug_assert!(found == changes(before, now), "a write was not recorded");
-    found
+    let pairs = written
+        .into_iter()
+        .map(|(key, was)| (key, was, now.get(&key).cloned()));
+    pairs.filter(|(_, was, is)| was != is).collect()
 }
 
 /// How many containers and replicas there are in which state. Kept in step with each change.
