@@ -45,7 +45,7 @@ use super::{
     hosts::Hosts,
     idle_timer::IdleTimer,
     listener::{Accepted, Listener, Transport},
-    streams::{self, StreamTimers},
+    streams::{self, InlineStreams, StreamTimers},
     unread,
     write_coalescing::{Gather, Unvectored},
 };
@@ -78,7 +78,8 @@ pub trait Serve: Send + Sync + 'static {
     /// Whether HTTP/2 is served without TLS. With TLS, the protocol is negotiated (ALPN).
     const HTTP2: bool = true;
 
-    /// Whether handlers have time limits of their own, and may suspend the idle timer. Each HTTP/2 stream then has its own timer.
+    /// Whether handlers have time limits of their own, and may suspend the idle timer. Each HTTP/2 stream then has its own
+    /// task and timer. Otherwise the streams run in their connection's task, so handlers must not block.
     const SLOW_HANDLERS: bool = false;
 
     /// Lets a connection in, or not.
@@ -297,7 +298,7 @@ where
                 request.extensions_mut().insert(PeerAddress(from));
             }
             let (front, activity) = (Arc::clone(&front), Arc::clone(&activity));
-            // It takes kilobytes, and HTTP/2 moves it several times on its way into a task.
+            // It takes kilobytes, and HTTP/2 moves it several times before it is polled.
             Box::pin(async move {
                 let activity = streams::activity().unwrap_or(activity);
                 if S::SLOW_HANDLERS {
@@ -325,7 +326,8 @@ where
             connection: Arc::clone(&activity),
             limit: 2 * front.limits.idle,
         });
-        let connection = pin!(streams::builder(timers).serve_connection(noted, service));
+        let mut inline = InlineStreams::default();
+        let connection = pin!(streams::builder(timers, &inline).serve_connection(noted, service));
         let mut served = pin!(until_closed(
             connection,
             &signal,
@@ -333,8 +335,14 @@ where
         ));
         let mut gather = Gather::default();
         poll_fn(|context| {
-            ready!(gather.poll_turn(&activity, context));
-            served.as_mut().poll(context)
+            if S::SLOW_HANDLERS {
+                ready!(gather.poll_turn(&activity, context));
+            }
+            // First the streams whose responses the connection can write, and then those that it has just accepted.
+            inline.poll(context);
+            let ended = served.as_mut().poll(context);
+            inline.poll(context);
+            ended
         })
         .await
     } else {

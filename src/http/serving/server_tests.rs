@@ -373,11 +373,57 @@ async fn a_refusal_over_http2_waits_for_the_body_that_nobody_reads() {
     assert!(!seen.contains(&(RESET, 1)), "{seen:?}");
 }
 
-/// Idle connections were closed after the time that a head may take, while clients used them again.
+/// Serves each HTTP/2 stream in a task of its own.
+struct Slow(Router);
+
+impl Serve for Slow {
+    type Guard = ();
+    const SLOW_HANDLERS: bool = true;
+
+    fn let_in(&self, _: Option<IpAddr>) -> Option<()> {
+        Some(())
+    }
+
+    async fn answer(&self, request: Request) -> Response {
+        routed(&self.0, request).await
+    }
+}
+
+#[tokio::test]
+async fn a_handler_that_panics_resets_only_its_own_stream() {
+    async fn panics() {
+        panic!("a bug in a handler");
+    }
+    let router = Router::new().route("/", get(async || "ok"));
+    let router = router.route("/panics", get(panics));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let listener = Listener::Tcp(listener, Transport::Plain(Hosts::new(None)));
+    tokio::spawn(serve(
+        listener,
+        Limits::default(),
+        router,
+        CancellationToken::new(),
+    ));
+
+    let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+    let (mut sender, connection) = handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    let request = |path| Request::get(format!("http://{address}{path}")).body(Body::empty());
+    assert!(sender.send_request(request("/panics").unwrap()).await.is_err());
+    let response = sender.send_request(request("/").unwrap()).await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+}
+
 /// One worker, so that the order is the same each time. A runtime of one thread has another order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn answers_that_are_ready_together_are_written_together() {
-    const REQUESTS: usize = 40;
+    check_coalescing(|router| router).await;
+    check_coalescing(Slow).await;
+}
+
+async fn check_coalescing<S: Serve<Guard = ()>>(service: fn(Router) -> S) {
+    const REQUESTS: usize = 32;
     let writes = Arc::new(AtomicUsize::new(0));
     let together = Arc::new(Barrier::new(REQUESTS));
     let counted = Arc::clone(&writes);
@@ -388,7 +434,7 @@ async fn answers_that_are_ready_together_are_written_together() {
         "x".repeat(300)
     };
     let front = Arc::new(Front {
-        service: Router::new().route("/", get(answer)),
+        service: service(Router::new().route("/", get(answer))),
         limits: Limits::default(),
         acceptor: None,
         hosts: None,
@@ -418,6 +464,7 @@ async fn answers_that_are_ready_together_are_written_together() {
     assert!(writes <= REQUESTS / 8, "{writes} writes");
 }
 
+/// Idle connections were closed after the time that a head may take, while clients used them again.
 #[tokio::test]
 async fn a_connection_is_used_again_after_more_than_the_time_for_a_head() {
     let running = start(Limits {

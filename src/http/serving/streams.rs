@@ -2,8 +2,15 @@
 //!
 //! With one timer for the whole connection, a slow request would keep the unread responses of all others alive.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    mem,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
 
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use hyper::{rt::Executor, server::conn::http2};
 use hyper_util::rt::TokioTimer;
 
@@ -36,15 +43,37 @@ pub(super) struct StreamTimers {
     pub limit: Duration,
 }
 
-/// Runs each stream as a task.
-#[derive(Debug, Clone)]
-pub(super) struct Streams(Option<StreamTimers>);
+/// The streams that a connection has accepted since its [`InlineStreams`] were last polled.
+type Accepted = Arc<Mutex<Vec<BoxFuture<'static, ()>>>>;
+
+/// The streams that run in their connection's task. They end with it.
+///
+/// All streams of a connection share one lock in h2, so in tasks of their own they would mostly wait for each other.
+#[derive(Default)]
+pub(super) struct InlineStreams {
+    accepted: Accepted,
+    running: FuturesUnordered<BoxFuture<'static, ()>>,
+}
+
+impl InlineStreams {
+    /// Starts the accepted streams, and polls those that were woken.
+    pub fn poll(&mut self, context: &mut Context<'_>) {
+        let accepted = mem::take(&mut *self.accepted.lock().unwrap_or_else(PoisonError::into_inner));
+        self.running.extend(accepted);
+        while self.running.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+    }
+}
+
+/// Runs a stream that has an idle timer as a task, and any other inline.
+#[derive(Clone)]
+pub(super) struct Streams(Option<StreamTimers>, Accepted);
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
     fn execute(&self, stream: F) {
         let Some(StreamTimers { connection, limit }) = self.0.clone() else {
-            tokio::spawn(stream);
-            return;
+            // A handler that panics resets only its own stream.
+            let stream = AssertUnwindSafe(stream).catch_unwind().map(drop).boxed();
+            return self.1.lock().unwrap_or_else(PoisonError::into_inner).push(stream);
         };
         let under_way = UnderWay::begin(&connection);
         tokio::spawn(async move {
@@ -60,9 +89,9 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
     }
 }
 
-pub(super) fn builder(timers: Option<StreamTimers>) -> http2::Builder<Streams> {
+pub(super) fn builder(timers: Option<StreamTimers>, inline: &InlineStreams) -> http2::Builder<Streams> {
     let has_slow_handlers = timers.is_some();
-    let mut builder = http2::Builder::new(Streams(timers));
+    let mut builder = http2::Builder::new(Streams(timers, inline.accepted.clone()));
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(Duration::from_secs(20))

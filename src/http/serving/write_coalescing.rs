@@ -1,8 +1,9 @@
 //! Coalesces the responses that are ready at the same time into one write on an HTTP/2 connection.
 //!
-//! Requests finish in batches, because one consensus round completes many of them. Each request is a task that wakes its connection
-//! when it finishes. Tokio runs the most recently woken task first, so the connection would write each response separately, with
-//! one system call and one packet each. To avoid that, it first yields to the end of the run queue, behind the ready requests.
+//! Requests finish in batches, because one consensus round completes many of them. Where each request is a task, it wakes its
+//! connection when it finishes. Tokio runs the most recently woken task first, so the connection would write each response
+//! separately, with one system call and one packet each. To avoid that, it first yields to the end of the run queue, behind the
+//! ready requests.
 //!
 //! The connection never waits for a timer, or for a request that is not ready.
 //!
