@@ -37,6 +37,8 @@ pub struct RunnerRecord {
     /// When it opened the last one, and when the first heartbeat of that was counted.
     pub opened: Option<Instant>,
     pub confirmed: Option<Instant>,
+    /// When that session's first list of placements was complete.
+    pub listed: Option<Instant>,
     /// When the last heartbeat was sent that was counted.
     counted: Option<Instant>,
     /// The longest from the sending of a counted heartbeat to the counting of the next.
@@ -44,9 +46,12 @@ pub struct RunnerRecord {
 }
 
 impl RunnerRecord {
-    /// Whether it has a session opened after `before`, in which a heartbeat was counted.
+    /// Whether it has a session opened after `before`, in which a heartbeat was counted and a list has arrived.
     pub fn is_back_since(&self, before: &Self) -> bool {
-        self.manager.is_some() && self.sessions > before.sessions && self.confirmed.is_some()
+        self.manager.is_some()
+            && self.sessions > before.sessions
+            && self.confirmed.is_some()
+            && self.listed.is_some()
     }
 }
 
@@ -61,6 +66,12 @@ impl SharedRecord {
         seen.sessions += 1;
         seen.opened = Some(Instant::now());
         seen.confirmed = None;
+        seen.listed = None;
+    }
+
+    /// A list of placements is complete.
+    pub fn listed(&self) {
+        lock(&self.0).listed.get_or_insert_with(Instant::now);
     }
 
     /// A heartbeat that was sent at `sent` was acknowledged.
@@ -280,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_counts_once_a_heartbeat_was_counted_in_it() {
+    fn a_session_counts_once_it_has_a_counted_heartbeat_and_a_list() {
         let board = Board::default();
         let slot = board.slot("box-00000".to_owned());
         slot.opened(Some(2));
@@ -290,6 +301,8 @@ mod tests {
         slot.opened(Some(0));
         assert!(!lock(&slot.0).is_back_since(&before));
         slot.counted(Instant::now());
+        assert!(!lock(&slot.0).is_back_since(&before));
+        slot.listed();
         let now = *lock(&slot.0);
         assert!(now.is_back_since(&before) && now.manager == Some(0));
     }

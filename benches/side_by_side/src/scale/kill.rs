@@ -46,6 +46,8 @@ pub struct Kill {
     pub opened: Option<Times>,
     /// From the kill to the first heartbeat counted in it.
     pub confirmed: Option<Times>,
+    /// From the kill to its first list of placements.
+    pub listed: Option<Times>,
     /// Sessions with other managers that broke meanwhile.
     pub others: usize,
     /// The longest that any runner went without a heartbeat counted, and how many went so long that their exclusive
@@ -108,6 +110,7 @@ pub async fn run(stage: &mut Stage, victim: Victim, progress: &Progress) -> Resu
         victim,
         opened: came(|seen| seen.opened),
         confirmed: came(|seen| seen.confirmed),
+        listed: came(|seen| seen.listed),
         others: now
             .iter()
             .zip(&before)

@@ -95,6 +95,10 @@ async fn measure(
         report.joined = Some(stage.join(options, progress).await?);
         report.attached = Some(stage.attach(options, progress).await?);
     }
+    if let Some(replicas) = options.agents.beside {
+        deploy::keep_running(stage, replicas, &options.agents, progress).await?;
+        report.beside = replicas;
+    }
     for measure in options.measures() {
         match measure {
             Measure::Idle => report.idle = Some(steady::with_sessions(stage, options, progress).await?),

@@ -93,6 +93,7 @@ Examples:
   quorate-bench scale
   quorate-bench scale --sessions 1000 --idle 30 --only idle
   quorate-bench scale --silenced 1500 --only silence      over a fifth: the breaker opens and nobody is lost
+  quorate-bench scale --only follower,leader --beside 1000000
   quorate-bench scale --only deploy,recovery --crowded
   quorate-bench scale --only dashboard
   quorate-bench scale --only million --agents 200000 --quorate OLD_BINARY
@@ -154,8 +155,13 @@ impl Options {
     /// That the flags go together.
     ///
     /// # Errors
-    /// So many containers are to die that their replicas would never run again.
+    /// So many containers are to die that their replicas would never run again, or a measure needs a cluster without agents.
     pub fn check(&self) -> anyhow::Result<()> {
+        let of_sessions = |measure| matches!(measure, Measure::Idle | Measure::Follower | Measure::Leader);
+        ensure!(
+            self.agents.beside.is_none() || self.measures().all(of_sessions),
+            "--beside needs --only with idle, follower or leader"
+        );
         let (dying, sessions) = (self.dying(), self.sessions);
         let liveness = ManagerConfig::default().liveness;
         let (share, least) = (liveness.breaker_share as usize, liveness.breaker_least as usize);
@@ -247,6 +253,14 @@ mod tests {
         parse(&["--dying", "1000"]).check().unwrap_err();
         parse(&["--sessions", "1"]).check().unwrap_err();
         parse(&["--sessions", "1", "--only", "idle"]).check().unwrap();
+    }
+
+    #[test]
+    fn replicas_run_only_beside_the_measures_of_sessions() {
+        parse(&["--beside", "10", "--only", "follower,leader"])
+            .check()
+            .unwrap();
+        parse(&["--beside", "10"]).check().unwrap_err();
     }
 
     #[test]

@@ -33,6 +33,8 @@ pub struct Report {
     sessions: usize,
     silenced: usize,
     ramp: usize,
+    /// The replicas that ran during the measures of sessions.
+    pub beside: usize,
     pub baseline: Option<Baseline>,
     pub joined: Option<Step>,
     pub attached: Option<Step>,
@@ -67,6 +69,7 @@ impl Report {
             sessions,
             silenced,
             ramp,
+            beside: 0,
             baseline: None,
             joined: None,
             attached: None,
@@ -95,6 +98,9 @@ impl Report {
             self.version,
             grouped(self.sessions as f64)
         );
+        if self.beside > 0 {
+            text += &format!("{} replicas ran meanwhile.\n", grouped(self.beside as f64));
+        }
         if let Some(idle) = &self.idle {
             text += &format!("\n{}\n", self.managers(idle));
         }
@@ -283,6 +289,7 @@ mod tests {
             ready_ms: 1500.0,
         };
         let kill = Kill {
+            listed: None,
             victim: Victim::Leader,
             opened: times,
             confirmed: times,

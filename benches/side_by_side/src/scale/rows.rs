@@ -124,7 +124,7 @@ pub fn heartbeats(idle: &Idle) -> [Row; 3] {
     ]
 }
 
-pub fn kill(kill: &Kill) -> [Row; 5] {
+pub fn kill(kill: &Kill) -> [Row; 6] {
     let who = kill.victim.word();
     let moved = kill.opened.map_or(0, |times| times.count);
     let spread: Vec<String> = kill
@@ -145,6 +145,7 @@ pub fn kill(kill: &Kill) -> [Row; 5] {
             "→ a heartbeat of each is counted".to_owned(),
             took(kill.confirmed),
         ),
+        ("→ each has its list of placements".to_owned(), took(kill.listed)),
         (
             "other sessions that broke; containers misjudged".to_owned(),
             format!("{}; {}", kill.others, kill.misjudged),

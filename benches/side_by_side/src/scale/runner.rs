@@ -273,7 +273,12 @@ impl Runner {
                         }
                         Ok(())
                     }
-                    Ok(frame) => self.take(frame, link).await,
+                    Ok(frame) => {
+                        if matches!(frame, FromManager::Desired { last: true, .. }) {
+                            slot.listed();
+                        }
+                        self.take(frame, link).await
+                    }
                     Err(failure) => Err(failure),
                 },
                 () = sleep_until(counted + PATIENCE) => Err(Failure::Slow("slow to count a heartbeat")),

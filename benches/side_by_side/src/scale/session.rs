@@ -1,6 +1,9 @@
 //! A runner's connection to a manager: dial, TLS, frames.
 
-use std::{fmt, io, sync::Arc};
+use std::{
+    fmt, io,
+    sync::{Arc, LazyLock},
+};
 
 use quorate::{
     model::session::{FromManager, FromRunner, MAX_FRAME_BYTES, PlacementReport},
@@ -12,6 +15,8 @@ use rustls::ClientConfig;
 use tokio::{
     io::{ReadHalf, WriteHalf, split},
     net::TcpStream,
+    runtime::{Builder, Runtime},
+    task::JoinSet,
     time::timeout,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -19,6 +24,13 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use super::meter::{Meter, Metered};
 
 type Stream = TlsStream<Metered<TcpStream>>;
+
+/// Runs the TLS handshakes. Real runners have processors of their own, so thousands of handshakes must not delay the heartbeats of
+/// the open sessions.
+static HANDSHAKES: LazyLock<Runtime> = LazyLock::new(|| {
+    let runtime = Builder::new_multi_thread().worker_threads(1).build();
+    runtime.expect("cannot start a thread for handshakes")
+});
 
 /// Why a session was not opened, or is over.
 #[derive(Debug)]
@@ -92,9 +104,11 @@ impl Link {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             let stream = Metered::new(stream, meter.clone());
-            TlsConnector::from(tls)
-                .connect(security::manager_name(), stream)
-                .await
+            // A timeout drops the set, which aborts the handshake.
+            let mut task = JoinSet::new();
+            let handshake = TlsConnector::from(tls).connect(security::manager_name(), stream);
+            task.spawn_on(handshake, HANDSHAKES.handle());
+            task.join_next().await.ok_or(io::ErrorKind::Interrupted)??
         };
         let stream = timeout(DIAL, connect)
             .await

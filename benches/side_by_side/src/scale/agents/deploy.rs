@@ -111,6 +111,30 @@ pub async fn run(stage: &Stage, options: &AgentOptions, progress: &Progress) -> 
     })
 }
 
+/// Deploys replicas that stay, and waits until they run.
+///
+/// # Errors
+/// A call is refused, or the replicas do not start.
+pub async fn keep_running(
+    stage: &Stage,
+    replicas: usize,
+    options: &AgentOptions,
+    progress: &Progress,
+) -> Result<()> {
+    progress.doing(format!("{replicas} replicas are deployed"));
+    let (target, group) = (
+        &stage.cluster.target,
+        Group::large("beside", replicas, DisconnectPolicy::default()),
+    );
+    group
+        .deploy(Crowd::of(target, options.clients).await?, progress)
+        .await?;
+    stage.ledger.until(replicas, progress).await?;
+    group
+        .until_running(&mut Caller::of(target, 0).await?, progress)
+        .await
+}
+
 /// Deploys each agent once the one before it runs, through the managers in turn.
 async fn one_by_one(
     stage: &Stage,

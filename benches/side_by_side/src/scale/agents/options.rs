@@ -11,6 +11,9 @@ const MOST: usize = 2_000_000;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Agents")]
 pub struct AgentOptions {
+    /// idle, follower, leader: replicas that run meanwhile, as agents of up to 1,000 [default: none]
+    #[arg(long, value_name = "N", value_parser = count)]
+    pub beside: Option<usize>,
     /// deploy, dashboard: replicas that are deployed at once, as agents of up to 1,000
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = count)]
     pub replicas: usize,
