@@ -12,7 +12,7 @@ mod unpack;
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{self, Read, Seek, SeekFrom},
     panic::resume_unwind,
     path::{Component, Path, PathBuf},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
@@ -25,7 +25,7 @@ pub use self::{
     pack::{Attributes, Packer, compress},
     unpack::{Kind, unpack},
 };
-use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, digest};
+use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, digest::Digest};
 
 /// The longest path or link target, in bytes.
 const MAX_PATH_BYTES: usize = 1024;
@@ -102,19 +102,40 @@ pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
 
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
 pub(crate) fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
+    resume_digest_during(path, &Digest::default(), work)
+}
+
+/// Like [`digest_during`], but skips the first bytes of the file, which `prefix` already covers.
+pub(crate) fn resume_digest_during<T>(
+    path: &Path,
+    prefix: &Digest,
+    work: impl FnOnce() -> T,
+) -> (io::Result<Blob>, T) {
     thread::scope(|scope| {
         let (working, work_ended) = mpsc::channel();
-        let hash = move || File::open(path).and_then(|file| digest::of(GrowingFile { file, work_ended }));
+        let hash = move || extend_digest(path, prefix, |file| GrowingFile { file, work_ended });
         let hashing = thread::Builder::new().spawn_scoped(scope, hash);
         let done = work();
         drop(working);
-        let blob = match hashing {
+        let digest = match hashing {
             Ok(hashing) => hashing.join().unwrap_or_else(|cause| resume_unwind(cause)),
             // The container may be at its limit of processes.
-            Err(_) => File::open(path).and_then(digest::of),
+            Err(_) => extend_digest(path, prefix, |file| file),
         };
-        (blob, done)
+        (digest.map(Digest::finish), done)
     })
+}
+
+/// Continues `prefix`, the digest of a file's first bytes, over as much of the rest as `reader` returns.
+pub(crate) fn extend_digest<R: Read>(
+    path: &Path,
+    prefix: &Digest,
+    reader: impl FnOnce(File) -> R,
+) -> io::Result<Digest> {
+    let (mut file, mut digest) = (File::open(path)?, prefix.clone());
+    file.seek(SeekFrom::Start(prefix.bytes()))?;
+    digest.read_to_end(reader(file))?;
+    Ok(digest)
 }
 
 /// A file that may grow until the channel is closed.

@@ -11,7 +11,7 @@ use std::{
 use tar::{EntryType, Header};
 
 use super::*;
-use crate::model::{MAX_BUNDLE_BYTES, error_chain};
+use crate::model::{MAX_BUNDLE_BYTES, digest, error_chain};
 
 fn sample<W: Write>(out: W) -> W {
     let mut packer = Packer::new(out, 100);

@@ -20,7 +20,7 @@ use super::download::{FetchError, download};
 use crate::{
     archive::{self, Kind},
     machine::boot_id,
-    model::{BundleId, error_chain},
+    model::{BundleId, digest::Digest, error_chain},
     runner::{
         agents::{dirs::passable, removal},
         blocking,
@@ -145,11 +145,11 @@ impl BundleCache {
                 // The disk may be full. Give the space back to the agents that are running.
                 let _ = tokio::fs::remove_file(path.with_extension("download")).await;
             }
-            downloaded?;
+            let prefix = downloaded?;
             let held = (hold.clone(), turn);
             blocking(move || {
                 let _held = held;
-                install(id, &path)
+                install(id, &path, &prefix)
             })
             .await
         };
@@ -196,13 +196,16 @@ fn prepare(dir: &Path) -> io::Result<()> {
 }
 
 /// Verifies a downloaded archive, and unpacks it to `path`. The archive is deleted in any case. Blocks.
-fn install(id: BundleId, path: &Path) -> Result<(), FetchError> {
+///
+/// `prefix` is the digest of the bytes that were hashed during the download.
+fn install(id: BundleId, path: &Path, prefix: &Digest) -> Result<(), FetchError> {
     let (download, unpacking) = (path.with_extension("download"), path.with_extension("unpacking"));
     let install = || {
         let file = File::open(&download).map_err(FetchError::disk)?;
         // Unpacking is safe for any input, and the files are not used before the rename.
-        let (found, unpacked) =
-            archive::digest_during(&download, || archive::unpack(file, &unpacking, Kind::Bundle));
+        let (found, unpacked) = archive::resume_digest_during(&download, prefix, || {
+            archive::unpack(file, &unpacking, Kind::Bundle)
+        });
         if found.map_err(FetchError::disk)?.id != id.0 {
             return Err(FetchError::Temporary("the download is corrupt".into()));
         }
@@ -237,7 +240,10 @@ mod tests {
         // Zeros are a valid empty archive, and ones are malformed.
         for byte in [0_u8, 1] {
             fs::write(path.with_extension("download"), [byte; 1024]).unwrap();
-            assert!(matches!(install(id(0), &path), Err(FetchError::Temporary(_))));
+            assert!(matches!(
+                install(id(0), &path, &Digest::default()),
+                Err(FetchError::Temporary(_))
+            ));
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         }
     }
