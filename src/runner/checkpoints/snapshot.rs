@@ -6,7 +6,7 @@
 use std::{
     ffi::{CStr, OsStr},
     fs::{self, File},
-    io::{self, BufWriter},
+    io::{self, BufWriter, Read},
     os::unix::{
         ffi::OsStrExt,
         fs::{MetadataExt, OpenOptionsExt},
@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fastcdc::v2020::StreamCDC;
+use fastcdc::v2020::FastCDC;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 
 use super::freeze::Frozen;
@@ -25,6 +25,9 @@ use crate::{
 
 const MIN_CHUNK_BYTES: u32 = 192 << 10;
 const AVERAGE_CHUNK_BYTES: u32 = 512 << 10;
+
+/// The part of an archive that is in memory while it is cut.
+const WINDOW_BYTES: usize = 2 * MAX_CHUNK_BYTES as usize;
 
 /// The deepest nesting of directories. Each level holds an open file.
 const MAX_DEPTH: usize = 100;
@@ -65,20 +68,35 @@ impl Snapshot {
     }
 
     fn cut(&mut self) -> io::Result<()> {
-        let (whole, chunks) = digest_during(&self.path, || chunks_of(&self.path));
+        let (whole, chunks) = digest_during(&self.path, || File::open(&self.path).and_then(chunks_of));
         (self.blob, self.chunks) = (whole?, chunks?);
         Ok(())
     }
 }
 
-fn chunks_of(archive: &Path) -> io::Result<Vec<Blob>> {
-    let (file, mut chunks) = (File::open(archive)?, Vec::new());
-    for chunk in StreamCDC::new(file, MIN_CHUNK_BYTES, AVERAGE_CHUNK_BYTES, MAX_CHUNK_BYTES) {
-        let mut digest = Digest::default();
-        digest.update(&chunk?.data);
-        chunks.push(digest.finish());
+/// Cuts at the same offsets as fastcdc's `StreamCDC`, which copies its whole buffer for every chunk.
+fn chunks_of(mut archive: impl Read) -> io::Result<Vec<Blob>> {
+    let (mut window, mut chunks) = (Vec::<u8>::with_capacity(WINDOW_BYTES), Vec::new());
+    loop {
+        let room = WINDOW_BYTES - window.len();
+        let is_last = archive.by_ref().take(room as u64).read_to_end(&mut window)? < room;
+        // Unless the largest chunk fits, the end of the window could be mistaken for a boundary.
+        let needed = if is_last { 1 } else { MAX_CHUNK_BYTES as usize };
+        let chunker = FastCDC::new(&window, MIN_CHUNK_BYTES, AVERAGE_CHUNK_BYTES, MAX_CHUNK_BYTES);
+        let mut start = 0;
+        while window.len() - start >= needed {
+            let (_, end) = chunker.cut(start, window.len() - start);
+            let mut digest = Digest::default();
+            digest.update(&window[start..end]);
+            chunks.push(digest.finish());
+            start = end;
+        }
+        if is_last {
+            return Ok(chunks);
+        }
+        drop(chunker);
+        window.drain(..start);
     }
-    Ok(chunks)
 }
 
 fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {
@@ -158,10 +176,14 @@ impl Walk {
 mod tests {
     use std::os::unix::{fs::symlink, net::UnixListener};
 
+    use fastcdc::v2020::StreamCDC;
     use rand::RngCore;
 
     use super::*;
-    use crate::archive::{Kind, unpack};
+    use crate::{
+        archive::{Kind, unpack},
+        model::digest,
+    };
 
     #[test]
     fn files_and_links_come_back_and_no_link_is_followed() {
@@ -201,6 +223,21 @@ mod tests {
         let after = Snapshot::take(&dir, None).unwrap();
         let new = after.chunks.iter().filter(|chunk| !before.chunks.contains(chunk));
         assert!(after.chunks.len() > 10 && new.count() <= 3);
+    }
+
+    #[test]
+    fn chunks_match_those_of_the_streaming_chunker() {
+        let mut data = vec![0_u8; 10 << 20];
+        // The zeros at the end give a chunk of the largest size.
+        <rand::rngs::SmallRng as rand::SeedableRng>::seed_from_u64(1).fill_bytes(&mut data[..6 << 20]);
+        for size in [0, 1, WINDOW_BYTES, data.len() - 1] {
+            let data = &data[..size];
+            let expected: Vec<_> =
+                StreamCDC::new(data, MIN_CHUNK_BYTES, AVERAGE_CHUNK_BYTES, MAX_CHUNK_BYTES)
+                    .map(|chunk| digest::of(chunk.unwrap().data.as_slice()).unwrap())
+                    .collect();
+            assert_eq!(chunks_of(data).unwrap(), expected, "{size} bytes");
+        }
     }
 
     #[test]
