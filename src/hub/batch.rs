@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Mutex,
+    time::Duration,
 };
 
 use tokio::{
     sync::{Notify, oneshot},
-    time::Instant,
+    time::{Instant, timeout},
 };
 
 use super::{lock, misunderstood};
@@ -33,6 +34,13 @@ const SOURCE_BYTES: usize = QUEUE_BYTES / 8;
 
 /// What an errand counts beside its own bytes: its party, and the work that even the smallest one is.
 const OP_BYTES: usize = 128;
+
+/// With fewer concurrent callers than this, an entry is never delayed.
+const GATHER_CALLERS: usize = 16;
+/// An entry of this many bytes is never delayed, because its fixed cost is already a small share.
+const GATHER_BYTES: usize = ENTRY_BYTES / 4;
+/// The longest delay of an entry.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// What came of an errand, and the revision of its entry.
 type Answer = Result<(HubResponse, Revision), HubError>;
@@ -86,9 +94,27 @@ struct Queue {
     of: BTreeMap<Source, (VecDeque<Job>, usize)>,
     turns: VecDeque<Source>,
     bytes: usize,
+    /// The number of further jobs that the next entry waits for.
+    awaited: usize,
 }
 
 impl Queue {
+    fn is_gathering(&self) -> bool {
+        self.awaited > 0 && self.bytes < GATHER_BYTES
+    }
+
+    /// Sets the number of jobs to wait for, before `answered` callers get their responses. The next entry waits for only three
+    /// quarters of all callers, so that a few slow ones do not delay it.
+    fn expect_callers(&mut self, answered: usize) {
+        let queued: usize = self.of.values().map(|(jobs, _)| jobs.len()).sum();
+        let callers = answered + queued;
+        self.awaited = if callers < GATHER_CALLERS {
+            0
+        } else {
+            (callers * 3 / 4).saturating_sub(queued)
+        };
+    }
+
     fn has_room(&self, job: &Job) -> bool {
         let own = self.of.get(&job.source()).map_or(0, |(_, bytes)| *bytes);
         self.bytes + job.bytes <= QUEUE_BYTES && own + job.bytes <= SOURCE_BYTES
@@ -128,6 +154,7 @@ impl Queue {
 pub(super) struct Batcher {
     queue: Mutex<Queue>,
     filled: Notify,
+    gathers: bool,
 }
 
 fn busy() -> HubError {
@@ -136,6 +163,17 @@ fn busy() -> HubError {
 }
 
 impl Batcher {
+    /// Creates a batcher that, under load, briefly waits for the callers of one entry to call again before it starts the next.
+    ///
+    /// Otherwise those callers always just miss the next entry. They split into groups that take turns, and each group costs a
+    /// round of replication and disk syncs.
+    pub(super) fn gathering() -> Self {
+        Self {
+            gathers: true,
+            ..Self::default()
+        }
+    }
+
     /// Adds a request to the next log entry that has space for it. Returns the response and the revision of that entry.
     pub(super) async fn submit<R: HubRequest<HubOp>>(
         &self,
@@ -155,14 +193,18 @@ impl Batcher {
             deadline: Instant::now() + DEADLINE,
             answer,
         };
-        {
+        let is_gathering = {
             let mut queue = lock(&self.queue);
             if !queue.has_room(&job) {
                 return Err(busy());
             }
             queue.push(job, false);
+            queue.awaited = queue.awaited.saturating_sub(1);
+            queue.is_gathering()
+        };
+        if !is_gathering {
+            self.filled.notify_one();
         }
-        self.filled.notify_one();
         let stopped = || HubErrorKind::Unknown.because("this manager stopped");
         answered.await.unwrap_or_else(|_| Err(stopped()))
     }
@@ -174,12 +216,31 @@ impl Batcher {
                 self.filled.notified().await;
                 continue;
             }
+            let began = Instant::now();
             let ops = jobs.iter().map(|job| (job.caller.clone(), job.op.clone()));
             match propose(consensus, ops.collect()).await {
                 Ok((answers, revision)) => self.hand_back(jobs, answers, revision),
                 Err(error) => jobs.into_iter().for_each(|job| job.answer(Err(error.clone()))),
             }
+            // Waiting longer than an entry takes would cost more time than it saves.
+            self.gather(began.elapsed().min(GATHER_TIMEOUT)).await;
         }
+    }
+
+    fn is_gathering(&self) -> bool {
+        lock(&self.queue).is_gathering()
+    }
+
+    /// Waits for the expected jobs, for at most `limit`.
+    async fn gather(&self, limit: Duration) {
+        let gathered = async {
+            while self.is_gathering() {
+                self.filled.notified().await;
+            }
+        };
+        let _ = timeout(limit, gathered).await;
+        // From here on, every new job must wake the batcher.
+        lock(&self.queue).awaited = 0;
     }
 
     fn next_batch(&self) -> Vec<Job> {
@@ -203,6 +264,10 @@ impl Batcher {
     /// Answers the callers. What the entry has not got to goes first with the next one. An errand that had the whole entry and
     /// is still unfinished goes last, or it would take the next entries too.
     fn hand_back(&self, jobs: Vec<Job>, answers: Vec<HubOpResult>, revision: Revision) {
+        // An entry that reached its work limit was already full.
+        if self.gathers && answers.iter().all(Option::is_some) {
+            lock(&self.queue).expect_callers(jobs.len());
+        }
         let (mut left, first_took_all) = (Vec::new(), matches!(answers.first(), Some(None)));
         for (job, answer) in jobs.into_iter().zip(answers) {
             match answer {
@@ -256,6 +321,47 @@ mod tests {
         batcher.hand_back(batcher.next_batch(), vec![None; 3], 1);
         let sources: Vec<_> = batcher.next_batch().iter().map(Job::source).collect();
         assert_eq!(sources, [2, 3, 1].map(|token| Source::Operator(TokenId(token))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_busy_batcher_waits_for_its_callers_to_return() {
+        let batcher = Batcher::gathering();
+        let send = |calls: usize, bytes: usize| {
+            let caller = HubCaller::Operator {
+                token: TokenId(1),
+                inbox: None,
+            };
+            for _ in 0..calls {
+                let posts = vec![OutgoingMessage::new("1", Address::All, vec![0_u8; bytes])];
+                let call = batcher.run_op(&caller, HubOp::Send { posts, stored: 0 });
+                assert!(call.now_or_never().is_none());
+            }
+        };
+        let finish_entry = || {
+            let jobs = batcher.next_batch();
+            let answers = vec![Some(Ok(HubResponse::Sent(Default::default()))); jobs.len()];
+            batcher.hand_back(jobs, answers, 1);
+        };
+        send(GATHER_CALLERS - 1, 1);
+        finish_entry();
+        assert!(batcher.gather(GATHER_TIMEOUT).now_or_never().is_some());
+
+        send(32, 1);
+        finish_entry();
+        let mut gathered = Box::pin(batcher.gather(GATHER_TIMEOUT));
+        send(23, 1);
+        assert!(gathered.as_mut().now_or_never().is_none());
+        send(1, 1);
+        assert!(gathered.now_or_never().is_some());
+
+        // The wait also ends if no caller returns, or if the entry is large enough.
+        finish_entry();
+        batcher.gather(GATHER_TIMEOUT).await;
+        assert!(!batcher.is_gathering());
+        send(32, 1);
+        finish_entry();
+        send(1, GATHER_BYTES);
+        assert!(!batcher.is_gathering());
     }
 
     /// A runner that sent and cancelled, again and again, could fill the queue of all.

@@ -95,7 +95,7 @@ impl Hub {
     pub fn start(consensus: Consensus, peers: Peers, blobs: Arc<Blobs>, streams: NatsStreams) -> Arc<Self> {
         let hub = Arc::new(Self {
             consensus,
-            sends: Batcher::default(),
+            sends: Batcher::gathering(),
             receives: Batcher::default(),
             commits: Batcher::default(),
             blobs: blobs.clone(),
