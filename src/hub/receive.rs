@@ -3,12 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     Hub, misunderstood,
     ops::Withdraw,
     payload::{LOAD_TIMEOUT, LoadError},
+    waiters::Waiter,
 };
 use crate::{
     consensus::DEADLINE,
@@ -19,6 +20,30 @@ use crate::{
     },
     state::ResolvedCaller,
 };
+
+/// A receive that acknowledges fewer messages than this is never delayed.
+const LINGER_ACKS: u64 = 16;
+/// The number of messages at which the fixed cost of their log entry is a small share.
+const LINGER_MESSAGES: u64 = 128;
+/// The longest delay of a receive.
+const LINGER_TIMEOUT: Duration = Duration::from_millis(3);
+
+/// Briefly delays a receiver that keeps up with a fast stream of messages, so that it needs fewer log entries.
+///
+/// Such a receiver acknowledges many messages, but fewer than it asks for. `stored` counts all messages in its mailboxes. Those
+/// that are delayed or held by other receivers can only shorten the wait.
+async fn linger(fetch: &Fetch, waiter: &Waiter<'_>, stored: impl Fn() -> u64) {
+    let (acks, wanted) = (fetch.ack.len() as u64, LINGER_MESSAGES.min(u64::from(fetch.max)));
+    if !(LINGER_ACKS..wanted).contains(&acks) {
+        return;
+    }
+    let filled = async {
+        while stored() < acks + wanted {
+            waiter.changed().await;
+        }
+    };
+    let _ = timeout(LINGER_TIMEOUT, filled).await;
+}
 
 impl Hub {
     /// Waits until there are messages, and takes them. An empty answer is linearizable: what was accepted before the call is not there.
@@ -33,6 +58,10 @@ impl Hub {
         fetch.ack.retain(|number| !is_transient(*number));
         let mailboxes = self.look(|state| state.resolve_caller(caller)).await?.mailboxes;
         let waiter = self.waiters.enter(mailboxes);
+        // Messages in JetStream are not counted in mailboxes.
+        if self.streams.is_empty() {
+            linger(&fetch, &waiter, || self.stored_messages(&waiter)).await;
+        }
         let (mut unknown, mut is_fresh) = (Vec::new(), false);
         loop {
             let looked = self.look(|state| {
@@ -88,6 +117,12 @@ impl Hub {
                 .await;
             }
         }
+    }
+
+    fn stored_messages(&self, waiter: &Waiter<'_>) -> u64 {
+        let state = self.consensus.objects();
+        let mailboxes = waiter.mailboxes().iter().filter_map(|id| state.mailbox(id));
+        mailboxes.map(|one| one.usage().messages).sum()
     }
 
     async fn fetch(&self, caller: &HubCaller, fetch: Fetch) -> Result<FetchResult, HubError> {
@@ -210,4 +245,49 @@ fn queue_of(delivery: &Delivery) -> (OrderingKey, bool) {
         Address::Replica(..) | Address::Container(_) | Address::All
     );
     (message.series, is_for_replica)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::{
+        hub::waiters::Waiters,
+        model::{AgentId, hub::MailboxId},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_busy_receiver_without_a_backlog_lingers() {
+        let (waiters, mailbox) = (Waiters::default(), MailboxId::Agent(AgentId(1)));
+        let waiter = waiters.enter(vec![mailbox.clone()]);
+        let fetch = |acks: u64, max: u32| Fetch {
+            ack: (0..acks).collect(),
+            max,
+            after: None,
+        };
+        for (acks, max, stored) in [
+            (0, 1000, 1),
+            (15, 1000, 15),
+            (128, 1000, 128),
+            (32, 32, 32),
+            (32, 50, 82),
+        ] {
+            let call = fetch(acks, max);
+            assert!(linger(&call, &waiter, || stored).now_or_never().is_some());
+        }
+
+        let (call, stored) = (fetch(32, 1000), Cell::new(159_u64));
+        let mut lingering = Box::pin(linger(&call, &waiter, || stored.get()));
+        assert!(lingering.as_mut().now_or_never().is_none());
+        stored.set(160);
+        waiters.wake([&mailbox]);
+        assert!(lingering.now_or_never().is_some());
+
+        // The wait also ends if no more messages arrive.
+        let idle = linger(&call, &waiter, || 32);
+        assert!(timeout(LINGER_TIMEOUT * 2, idle).await.is_ok());
+    }
 }

@@ -44,6 +44,10 @@ impl Waiters {
 }
 
 impl Waiter<'_> {
+    pub(super) fn mailboxes(&self) -> &[MailboxId] {
+        &self.mailboxes
+    }
+
     /// Waits until one of its mailboxes has changed since the last time.
     pub(super) async fn changed(&self) {
         self.woken.notified().await;
