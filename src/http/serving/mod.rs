@@ -6,6 +6,7 @@ mod first_bytes;
 pub(super) mod hosts;
 pub(super) mod idle_timer;
 pub(super) mod listener;
+mod repoll;
 pub(super) mod server;
 mod streams;
 mod unread;

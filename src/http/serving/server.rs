@@ -337,12 +337,9 @@ where
         poll_fn(|context| {
             if S::SLOW_HANDLERS {
                 ready!(gather.poll_turn(&activity, context));
+                return served.as_mut().poll(context);
             }
-            // First the streams whose responses the connection can write, and then those that it has just accepted.
-            inline.poll(context);
-            let ended = served.as_mut().poll(context);
-            inline.poll(context);
-            ended
+            inline.poll_with(served.as_mut(), context)
         })
         .await
     } else {

@@ -5,6 +5,7 @@
 use std::{
     mem,
     panic::AssertUnwindSafe,
+    pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
     time::Duration,
@@ -14,7 +15,10 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 use hyper::{rt::Executor, server::conn::http2};
 use hyper_util::rt::TokioTimer;
 
-use super::activity::{Activity, UnderWay};
+use super::{
+    activity::{Activity, UnderWay},
+    repoll::Repoll,
+};
 
 /// The bytes of request bodies that a client may send before they are read. The protocol allows no less.
 const UNREAD: u32 = (64 << 10) - 1;
@@ -53,14 +57,34 @@ type Accepted = Arc<Mutex<Vec<BoxFuture<'static, ()>>>>;
 pub(super) struct InlineStreams {
     accepted: Accepted,
     running: FuturesUnordered<BoxFuture<'static, ()>>,
+    repoll: Repoll,
 }
 
 impl InlineStreams {
-    /// Starts the accepted streams, and polls those that were woken.
-    pub fn poll(&mut self, context: &mut Context<'_>) {
-        let accepted = mem::take(&mut *self.accepted.lock().unwrap_or_else(PoisonError::into_inner));
-        self.running.extend(accepted);
-        while self.running.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+    /// Polls the connection and its streams.
+    pub fn poll_with<C: Future>(
+        &mut self,
+        mut connection: Pin<&mut C>,
+        context: &Context<'_>,
+    ) -> Poll<C::Output> {
+        let Self {
+            accepted,
+            running,
+            repoll,
+        } = self;
+        // Starts the accepted streams, and polls those that were woken.
+        let mut poll_streams = |context: &mut Context<'_>| {
+            let new = mem::take(&mut *accepted.lock().unwrap_or_else(PoisonError::into_inner));
+            running.extend(new);
+            while running.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+        };
+        repoll.poll(context, |context| {
+            // First the streams whose responses the connection can write, and then those that it has just accepted.
+            poll_streams(context);
+            let ended = connection.as_mut().poll(context);
+            poll_streams(context);
+            ended
+        })
     }
 }
 
