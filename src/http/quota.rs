@@ -111,6 +111,10 @@ impl QuotaPermit {
 
 impl Drop for QuotaPermit {
     fn drop(&mut self) {
+        // Every request without a body has an empty permit, and all threads share these counters.
+        if self.taken == 0 {
+            return;
+        }
         if let Some(mine) = self.mine() {
             mine.fetch_sub(self.taken, Ordering::Relaxed);
         }

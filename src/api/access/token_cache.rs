@@ -4,7 +4,7 @@
 //! the exact token record that it was verified against. While the state still holds that record, the same header is not
 //! verified again. The token's expiry and permissions are checked on every request.
 
-use std::sync::Arc;
+use std::{hint::black_box, sync::Arc};
 
 use arc_swap::ArcSwapOption;
 use axum::http::HeaderValue;
@@ -46,7 +46,7 @@ impl TokenCache {
     pub fn find(&self, header: &HeaderValue) -> Option<Arc<Token>> {
         let seen = self.place(header)?.load();
         let seen = seen.as_ref()?;
-        let same: bool = seen.header.as_bytes().ct_eq(header.as_bytes()).into();
+        let same = constant_time_eq(seen.header.as_bytes(), header.as_bytes());
         same.then(|| Arc::clone(&seen.token))
     }
 
@@ -58,6 +58,21 @@ impl TokenCache {
     }
 }
 
+/// Compares eight bytes at a time, in a time that depends only on the lengths. On a slice, `ct_eq` makes a call for each byte.
+fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
+    if left.len() != right.len() {
+        return false;
+    }
+    let (left_words, left_rest) = left.as_chunks::<8>();
+    let (right_words, right_rest) = right.as_chunks::<8>();
+    let mut difference = 0_u64;
+    for (left, right) in left_words.iter().zip(right_words) {
+        // The barrier keeps the compiler from leaving the loop at the first difference.
+        difference = black_box(difference | (u64::from_ne_bytes(*left) ^ u64::from_ne_bytes(*right)));
+    }
+    (difference.ct_eq(&0) & left_rest.ct_eq(right_rest)).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,6 +80,20 @@ mod tests {
         model::{Role, TokenId},
         security::ApiToken,
     };
+
+    #[test]
+    fn every_byte_and_the_length_are_compared() {
+        for length in 0..=80 {
+            let header = vec![b'a'; length];
+            assert!(constant_time_eq(&header, &b"a".repeat(length)));
+            assert!(!constant_time_eq(&header, &b"a".repeat(length + 8)));
+            for at in 0..length {
+                let mut other = header.clone();
+                other[at] = b'b';
+                assert!(!constant_time_eq(&header, &other), "byte {at} of {length}");
+            }
+        }
+    }
 
     #[test]
     fn only_the_same_header_is_found() {
