@@ -64,6 +64,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use self::deprecated::*;
 use self::{
     access::limits::RunnerLimitsTable,
+    agents::report_window::ReportWindow,
     connection::pacer::Pacer,
     liveness::{fan_in::FanIn, heartbeats::Heartbeats},
 };
@@ -124,6 +125,7 @@ struct Core {
     /// Paces the comparison of hellos with the state. It has the larger share, because an opening has a deadline.
     hellos: Pacer,
     first_lists: Pacer,
+    reports: ReportWindow,
     complaints: Complaints,
     allowances: RunnerLimitsTable,
     samples: Arc<Samples>,
@@ -184,6 +186,7 @@ impl SessionServer {
             heartbeats: Heartbeats::default(),
             hellos: Pacer::new(70),
             first_lists: Pacer::new(30),
+            reports: ReportWindow::default(),
             complaints: Complaints::default(),
             allowances: RunnerLimitsTable::default(),
             samples,
@@ -249,7 +252,7 @@ async fn follow_membership(core: Arc<Core>) {
 }
 
 async fn fan_out(core: Arc<Core>) {
-    let looks = core.roster.fan_out(&core.consensus);
+    let looks = core.roster.fan_out(&core.consensus, &core.reports);
     core.shutdown.run_until_cancelled(looks).await;
 }
 

@@ -5,15 +5,17 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use smol_str::SmolStr;
 use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{admit, limits::RunnerLimits};
 use crate::{
     command::{
         AgentCommand, Command, ContainerCommand, DenialReason, HubCommand, MigrationCommand, Principal, Reply,
     },
-    consensus::Consensus,
+    consensus::{Consensus, ProposeError},
     model::{ContainerId, PlacementId, session::PlacementReport},
-    session::{Core, connection::outbox::Answer},
+    session::{Core, agents::report_window::ReportWindow, connection::outbox::Answer},
+    task::spawn_boxed,
 };
 
 /// Between attempts to propose.
@@ -53,6 +55,26 @@ impl RunnerProposer {
         Box::pin(async move {
             author.allowance.afford(&command).await;
             author.try_once(command).await
+        })
+    }
+
+    /// Proposes status reports once, when the window has room for them.
+    pub(in crate::session) fn propose_reports(
+        &self,
+        reports: Vec<PlacementReport>,
+        window: ReportWindow,
+    ) -> BoxFuture<'static, Answer> {
+        let (author, count) = (self.clone(), reports.len());
+        // A session does not poll its proposals while it handles a frame. The task releases the permit regardless.
+        let task = AbortOnDropHandle::new(spawn_boxed(async move {
+            let command = author.report(reports);
+            author.allowance.afford(&command).await;
+            let _permit = window.admit(count).await;
+            author.try_once(command).await
+        }));
+        Box::pin(async move {
+            task.await
+                .unwrap_or_else(|error| Err(ProposeError::Unknown(error.to_string())))
         })
     }
 

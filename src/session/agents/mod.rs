@@ -2,4 +2,5 @@
 
 pub(super) mod desired;
 pub(super) mod list;
+pub(super) mod report_window;
 pub(super) mod reports;

@@ -4,6 +4,7 @@ mod admission;
 mod floods;
 mod golden;
 mod intruders;
+mod overload;
 mod peer;
 mod readmission;
 mod sessions;

@@ -20,7 +20,7 @@ const LEAVING: Duration = Duration::from_secs(5);
 const TOGETHER: u64 = 256;
 
 impl Session<'_> {
-    /// Takes a frame and all that have arrived with it.
+    /// Handles a frame and those that are already buffered.
     pub(super) async fn take_all(&mut self, frame: FromRunner) -> Result<(), SessionEnd> {
         if self.terms.not_after <= SystemTime::now() {
             return Err(Refusal::for_now("the runner's certificate has expired").into());
@@ -43,11 +43,11 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Sends a runner away that says too much, and has its container's record say so.
+    /// Disconnects a runner that exceeds its rate limit, and records the reason in its container.
     async fn cut_off(&mut self) -> SessionEnd {
         let reason = "the runner exceeded its rate limit for too long";
         let cut_off = self.author.cut_off(reason);
-        // Unconfirmed, it is sent away all the same.
+        // The session ends even if the entry is not confirmed.
         let _ = timeout(LEAVING, self.author.insist(&cut_off)).await;
         Refusal::for_now(format!("this session was cut off: {reason}")).into()
     }
@@ -108,7 +108,7 @@ impl Session<'_> {
 
     fn report(&mut self, report: PlacementReport) -> Result<(), SessionEnd> {
         let state = Arc::clone(&self.core.consensus.objects());
-        // It was told of all its placements here, or before it came. What would change nothing is worth no entry.
+        // This state has every placement that the runner knows, so a report that would not change it needs no entry.
         if !state.report_matters(self.handle.container, &report) || self.reports.waiting.add(report) {
             return Ok(());
         }
@@ -126,7 +126,7 @@ impl Session<'_> {
         }
     }
 
-    /// The runner is to end. It says so again in its next session.
+    /// Drains the container of a runner that is shutting down. After a failure, the runner repeats the request in its next session.
     async fn drain(&mut self) -> Result<(), SessionEnd> {
         let drained = timeout(LEAVING, self.author.insist(&self.author.drain())).await;
         let late = |_| Refusal::for_now("the managers did not confirm the drain in time").into();
@@ -136,7 +136,7 @@ impl Session<'_> {
     /// The runner has stopped its agents; they may start elsewhere at once.
     async fn leave(&mut self) -> SessionEnd {
         let leave = self.author.leave();
-        // Unconfirmed, the leader finds its silence, only later.
+        // If the entry is lost, the leader detects the missing heartbeats instead.
         match timeout(LEAVING, self.author.insist(&leave)).await {
             Ok(_) => SessionEnd::Left,
             Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),

@@ -154,7 +154,7 @@ impl<'a> Session<'a> {
                 let state = core.consensus.objects();
                 let matters = |report| state.report_matters(handle.container, report);
                 let news = reports.iter().any(matters);
-                news.then(|| author.propose(author.report(reports.clone())))
+                news.then(|| author.propose_reports(reports.clone(), core.reports.clone()))
             };
             let assess = |found: &_| {
                 let news = host_info::news(&core.consensus.objects(), handle.container, handle.boot, found);

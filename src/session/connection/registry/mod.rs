@@ -5,8 +5,9 @@
 //! comparisons (1.3 µs unoptimised, measured with 5,000 sessions). It then sleeps nine times as long as it ran, so checks use
 //! at most a tenth of one core. Only the sessions that are affected by a change are woken to read their agents.
 //!
-//! Wake-ups are paced, because thousands at once would delay Raft's heartbeats. A session that has to wait also sends a
-//! single list for all changes in the meantime, to which its runner responds with one batch of reports.
+//! Wake-ups are paced, because thousands at once would delay Raft's heartbeats, and they slow down while the reports of earlier
+//! lists are queued. A session that has to wait sends a single list for all changes in the meantime, to which its runner
+//! responds with one batch of reports.
 
 use std::{
     sync::{
@@ -30,7 +31,10 @@ use crate::{
         Container, ContainerId, ObjectKind, PlacementId, Revision, RoundTrip, Tables,
         session::DETACHED_VERSION,
     },
-    session::streams::{OpenError, Slot},
+    session::{
+        agents::report_window::ReportWindow,
+        streams::{OpenError, Slot},
+    },
     state::State,
     telemetry,
     wire::streams::Mux,
@@ -42,7 +46,7 @@ const REST: Duration = Duration::from_millis(5);
 /// A rest is this many times as long as the look before it.
 const REST_SHARE: u32 = 9;
 
-/// Sessions that are woken together, and the pause after them: 4,000 a second. A list and its reports take about 0.1 ms.
+/// Sessions that are woken together, and the shortest pause after them: at most 4,000 a second.
 const WOKEN_TOGETHER: usize = 32;
 const AFTER_WAKING: Duration = Duration::from_millis(8);
 
@@ -305,28 +309,29 @@ impl SessionRegistry {
     }
 
     /// Looks at the state after each change, for all sessions, for ever.
-    pub(in crate::session) async fn fan_out(&self, consensus: &Consensus) {
+    pub(in crate::session) async fn fan_out(&self, consensus: &Consensus, reports: &ReportWindow) {
         let mut applied = consensus.watch(Tables::of(&[ObjectKind::Container, ObjectKind::Placement]));
         let mut last = Arc::clone(&consensus.objects());
         while applied.changed().await.is_ok() {
             let state = Arc::clone(&consensus.objects());
             let mut rest = REST;
             if !state.same_placing(&last) {
-                rest = rest.max(self.look(&state).await * REST_SHARE);
+                rest = rest.max(self.look(&state, reports).await * REST_SHARE);
             }
             last = state;
             sleep(rest).await;
         }
     }
 
-    /// Gives how long it has worked since its last pause.
-    async fn look(&self, state: &State) -> Duration {
+    /// Wakes the sessions that are affected by a change. Returns how long it has worked since its last pause.
+    async fn look(&self, state: &State, reports: &ReportWindow) -> Duration {
         let sessions = self.with(|sessions| sessions.clone());
         let (mut woken, mut began) = (0, Instant::now());
         for handle in sessions.values() {
             woken += usize::from(handle.look(state));
             if woken == WOKEN_TOGETHER {
                 sleep(AFTER_WAKING.max(began.elapsed() * REST_SHARE)).await;
+                reports.caught_up().await;
                 (woken, began) = (0, Instant::now());
             }
         }
@@ -354,93 +359,4 @@ impl Drop for RosterEntry<'_> {
 }
 
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-    use crate::{
-        model::{AgentState, Desired},
-        state::fixture::StateFixture,
-    };
-
-    const ONE: ContainerId = ContainerId(1);
-    const TWO: ContainerId = ContainerId(2);
-
-    fn woken(handle: &Handle) -> bool {
-        let woken = handle.woken().now_or_never().is_some();
-        assert_eq!(handle.take_changed(), woken);
-        woken
-    }
-
-    #[test]
-    fn a_look_wakes_only_sessions_whose_container_or_agents_changed() {
-        let mut bench = StateFixture::with_containers(2);
-        let roster = SessionRegistry::default();
-        let handles = [ONE, TWO].map(|id| Arc::new(Handle::new(id, 1)));
-        let _places = handles.clone().map(|handle| roster.enter(handle));
-        let look = |bench: &StateFixture| {
-            roster.look(&bench.state).now_or_never().unwrap();
-            handles.each_ref().map(|handle| woken(handle))
-        };
-        assert_eq!(look(&bench), [true, true], "the first look");
-        assert_eq!(look(&bench), [false, false]);
-        bench.waiting(7, "", 0);
-        assert_eq!(look(&bench), [false, false]);
-        assert!(bench.place(7, 1));
-        assert_eq!(look(&bench), [true, false]);
-        bench.report(1, 7, AgentState::Running).unwrap();
-        assert_eq!(look(&bench), [false, false], "its runner knows that");
-        bench.desire(7, Desired::Stopped).unwrap();
-        assert_eq!(
-            look(&bench),
-            [true, false],
-            "the set of agents is the same, one agent is not"
-        );
-        bench.waiting(8, "", 0);
-        assert!(bench.place(8, 2));
-        assert_eq!(look(&bench), [false, true]);
-        bench.report(1, 7, AgentState::Stopped).unwrap();
-        assert_eq!(look(&bench), [true, false]);
-        bench.remove(1).unwrap();
-        assert_eq!(look(&bench), [true, false]);
-    }
-
-    #[test]
-    fn a_container_that_went_before_the_first_look_wakes_its_session() {
-        let mut bench = StateFixture::with_containers(1);
-        let roster = SessionRegistry::default();
-        let handle = Arc::new(Handle::new(ONE, 1));
-        let _place = roster.enter(handle.clone());
-        assert!(handle.take_changed());
-        bench.remove(1).unwrap();
-        roster.look(&bench.state).now_or_never().unwrap();
-        assert!(woken(&handle));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn many_sessions_are_woken_a_few_at_a_time() {
-        let (state, roster) = (State::default(), SessionRegistry::default());
-        let handles = Vec::from_iter((1..=70).map(|id| Arc::new(Handle::new(ContainerId(id), 1))));
-        let _places = Vec::from_iter(handles.iter().map(|handle| roster.enter(handle.clone())));
-        let mut look = std::pin::pin!(roster.look(&state));
-        for expected in [WOKEN_TOGETHER, WOKEN_TOGETHER, 6] {
-            let _ = futures::poll!(&mut look);
-            let woken = handles.iter().filter_map(|one| one.woken().now_or_never());
-            assert_eq!(woken.count(), expected);
-            sleep(AFTER_WAKING).await;
-        }
-    }
-
-    #[test]
-    fn an_earlier_session_that_ends_late_leaves_the_later_ones_place() {
-        let roster = SessionRegistry::default();
-        let [first, second] = [1, 1].map(|boot| Arc::new(Handle::new(ONE, boot)));
-        let place = roster.enter(first.clone());
-        let later = roster.enter(second.clone());
-        assert!(first.is_replaced() && !second.is_replaced());
-        drop(place);
-        assert!(Arc::ptr_eq(&roster.with(|s| s[&ONE].clone()), &second));
-        drop(later);
-        assert!(roster.with(|s| s.is_empty()));
-    }
-}
+mod tests;

@@ -1,0 +1,31 @@
+//! Sessions of a manager that has more work than it can do at once.
+
+use super::*;
+
+/// Sends a heartbeat and waits for its acknowledgement, so the manager has handled all earlier frames.
+async fn heartbeat(peer: &mut Peer, seq: u64) {
+    peer.send(FromRunner::Heartbeat { seq, applied: 0 }).await;
+    assert_eq!(peer.read().await, FromManager::HeartbeatAck { seq });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reports_wait_for_room_while_heartbeats_and_other_writes_continue() {
+    let bench = Bench::start().await;
+    let runner = bench.runner("box-1").await;
+    let mut peer = bench.session(&runner, 5).await;
+    let (agent, _) = bench.agent(1, runner.id).await;
+    peer.desired().await;
+    let is_running = |state: &State| state.replica(replica(agent)).unwrap().state == AgentState::Running;
+
+    let full = bench.server.core.reports.admit(usize::MAX).await;
+    peer.send(FromRunner::Report(bench.seen(agent, AgentState::Running)))
+        .await;
+    heartbeat(&mut peer, 1).await;
+    bench.agent(2, runner.id).await;
+    assert_eq!(peer.desired().await.1.len(), 2);
+    assert!(!is_running(&bench.consensus.state()));
+
+    drop(full);
+    bench.until("the report is applied", is_running).await;
+    bench.stop().await;
+}
