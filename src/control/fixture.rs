@@ -1,6 +1,9 @@
 //! A replicated state of one process, for tests: what is proposed is applied at once.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
@@ -18,12 +21,7 @@ pub(super) use crate::state::fixture::TERM;
 
 /// No scans but those that are asked for.
 pub(super) fn scanning() -> Scanning {
-    Scanning::new(
-        Prober::anywhere().unwrap(),
-        None,
-        std::time::Duration::from_secs(300),
-        1_000,
-    )
+    Scanning::new(Prober::anywhere().unwrap(), None, Duration::from_secs(300), 1_000)
 }
 
 /// A [`StateHandle`] that applies each proposal immediately, without Raft.
@@ -39,6 +37,7 @@ struct Inner {
     tables: TableWatches,
     leadership: watch::Sender<Option<Leadership>>,
     failing: watch::Sender<bool>,
+    commit_time: Mutex<Option<Duration>>,
 }
 
 impl SingleNode {
@@ -51,6 +50,7 @@ impl SingleNode {
                 tables: TableWatches::default(),
                 leadership: watch::Sender::new(None),
                 failing: watch::Sender::new(false),
+                commit_time: Mutex::default(),
             }),
         }
     }
@@ -63,6 +63,11 @@ impl SingleNode {
 
     pub(super) fn fail(&self, failing: bool) {
         self.inner.failing.send_replace(failing);
+    }
+
+    /// Makes each proposal take this long.
+    pub(super) fn slow_down(&self, commit_time: Duration) {
+        *self.inner.commit_time.lock().unwrap() = Some(commit_time);
     }
 
     /// Applies a command that did not come from a loop.
@@ -95,7 +100,7 @@ impl SingleNode {
                 applied.changed().await.unwrap();
             }
         };
-        let limit = std::time::Duration::from_secs(20);
+        let limit = Duration::from_secs(20);
         if tokio::time::timeout(limit, reached).await.is_err() {
             panic!("never {what}: {:#?}", self.state());
         }
@@ -124,6 +129,10 @@ impl StateHandle for SingleNode {
     async fn propose(&self, _: ControllerKind, command: Command) -> Result<Reply, ProposeError> {
         tokio::task::yield_now().await;
         self.inner.proposed.lock().unwrap().push(command.clone());
+        let commit_time = *self.inner.commit_time.lock().unwrap();
+        if let Some(commit_time) = commit_time {
+            tokio::time::sleep(commit_time).await;
+        }
         if *self.inner.failing.borrow() {
             return Err(ProposeError::NotTaken("no leader".into()));
         }
@@ -151,7 +160,7 @@ impl StateHandle for SingleNode {
 pub(super) fn deps(table: Arc<LivenessTable>) -> Deps {
     Deps {
         table,
-        forget_stopped: std::time::Duration::MAX,
+        forget_stopped: Duration::MAX,
         engines: EngineAccess::anywhere(),
         trips: Arc::default(),
         scanning: scanning(),

@@ -33,7 +33,7 @@ async fn agents_are_placed_while_leading_and_only_then() {
     for n in 1..=3 {
         alone.ready(ContainerId(n), 1);
     }
-    for n in 1..=12 {
+    for n in 1..=5 {
         alone
             .change(|bench| bench.deploy(n, |spec| spec.replicas = 1_000))
             .unwrap();
@@ -43,12 +43,33 @@ async fn agents_are_placed_while_leading_and_only_then() {
     assert!(batches(&alone).is_empty(), "a follower decides nothing");
     alone.lead(true);
     alone.until("all placed", |s| s.pending().next().is_none()).await;
-    assert_eq!(batches(&alone), [5_000, 5_000, 2_000]);
+    assert_eq!(batches(&alone), [2_000, 2_000, 1_000]);
 
     alone.deploy(3_000, "");
     alone.until("woken", |s| s.pending().next().is_none()).await;
     stop.cancel();
     controller.stopped().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_scheduler_pauses_after_a_slow_batch_in_proportion_to_its_size() {
+    let alone = SingleNode::new();
+    alone.ready(ContainerId(1), 1);
+    for n in 1..=2 {
+        alone
+            .change(|bench| bench.deploy(n, |spec| spec.replicas = 1_000))
+            .unwrap();
+    }
+    alone.slow_down(Duration::from_secs(1));
+    tokio::spawn(super::agents::schedule::run(alone.clone()));
+    alone.until("placed", |s| s.pending().next().is_none()).await;
+    // The first follows a full batch, and the second a batch of one.
+    for (agent, millis) in [(3, 2_000), (4, 1_010)] {
+        let began = Instant::now();
+        alone.deploy(agent, "");
+        alone.until("placed", |s| s.pending().next().is_none()).await;
+        assert_eq!(began.elapsed(), Duration::from_millis(millis));
+    }
 }
 
 #[tokio::test]

@@ -18,11 +18,14 @@ use crate::{
     telemetry::PLACEMENT_LATENCY,
 };
 
-/// Placements in one entry: 150 kB, and some tens of milliseconds to apply. Each plan looks at all containers once.
-const BATCH: usize = 5_000;
+/// The most placements in one entry. Applying it cannot be interrupted, and takes some tens of milliseconds.
+const BATCH: usize = 2_000;
 
-/// The pause after a batch: what was deployed meanwhile goes into one next batch.
-const BETWEEN_BATCHES: Duration = Duration::from_millis(10);
+/// The shortest pause after a batch. The replicas that are deployed meanwhile share the next one.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+/// The longest pause after a batch.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// The loop looks at least this often: what was planned and not placed is planned again then.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -49,13 +52,18 @@ pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
             let state = Arc::new(state.at(clock.now(&state, replica.wall())));
             let plan;
             (planner, plan) = look(planner, state.clone()).await;
+            let (size, began) = (plan.bindings.len(), Instant::now());
             let placed = place(&replica, &state, plan).await;
+            drop(state);
+            // Also after a timeout, because that batch may still be waiting to be applied.
+            if placed || size > 0 {
+                sleep(pause_after(size, began.elapsed())).await;
+            }
             if reviewed.elapsed() >= REVIEW {
                 planner = review(&replica, planner).await;
                 reviewed = Instant::now();
             }
             if placed {
-                sleep(BETWEEN_BATCHES).await;
                 continue;
             }
         } else {
@@ -67,7 +75,15 @@ pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
     }
 }
 
-/// Plans where it holds nobody up.
+/// The pause after a batch of `size` placements whose commit took `commit_time`.
+///
+/// Full batches get at most half of the time, which leaves room for the reports that they cause. A small batch adds little load,
+/// so a slow disk or an election hardly delays the next one.
+fn pause_after(size: usize, commit_time: Duration) -> Duration {
+    (commit_time * size as u32 / BATCH as u32).clamp(MIN_PAUSE, MAX_PAUSE)
+}
+
+/// Plans on a blocking thread.
 async fn look(mut planner: Planner, state: Arc<State>) -> (Planner, Plan) {
     let planned = tokio::task::spawn_blocking(move || {
         let plan = planner.plan(&state, BATCH);
