@@ -4,7 +4,7 @@
 //! the exact token record that it was verified against. While the state still holds that record, the same header is not
 //! verified again. The token's expiry and permissions are checked on every request.
 
-use std::{hint::black_box, sync::Arc};
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use axum::http::HeaderValue;
@@ -65,12 +65,11 @@ fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     }
     let (left_words, left_rest) = left.as_chunks::<8>();
     let (right_words, right_rest) = right.as_chunks::<8>();
-    let mut difference = 0_u64;
+    let mut same = left_rest.ct_eq(right_rest);
     for (left, right) in left_words.iter().zip(right_words) {
-        // The barrier keeps the compiler from leaving the loop at the first difference.
-        difference = black_box(difference | (u64::from_ne_bytes(*left) ^ u64::from_ne_bytes(*right)));
+        same &= u64::from_ne_bytes(*left).ct_eq(&u64::from_ne_bytes(*right));
     }
-    (difference.ct_eq(&0) & left_rest.ct_eq(right_rest)).into()
+    same.into()
 }
 
 #[cfg(test)]
