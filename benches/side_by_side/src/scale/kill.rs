@@ -8,10 +8,10 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    fleet::{Failures, RunnerRecord},
+    disruption::{Disruption, Observer},
+    fleet::RunnerRecord,
     stage::{PATIENCE, Stage},
     times::Times,
-    watch,
 };
 use crate::{cluster::MEMBERS, progress::Progress};
 
@@ -50,13 +50,8 @@ pub struct Kill {
     pub listed: Option<Times>,
     /// Sessions with other managers that broke meanwhile.
     pub others: usize,
-    /// The longest that any runner went without a heartbeat counted, and how many went so long that their exclusive
-    /// agents were stopped.
-    pub longest_ms: f64,
-    pub lapsed: usize,
-    /// Verdicts on containers, all of them wrong.
-    pub misjudged: usize,
-    pub failures: Failures,
+    #[serde(flatten)]
+    pub disruption: Disruption,
     /// Sessions of each member afterwards.
     pub spread: [usize; MEMBERS],
 }
@@ -73,15 +68,7 @@ pub async fn run(stage: &mut Stage, victim: Victim, progress: &Progress) -> Resu
         Victim::Leader => leader,
         Victim::Follower => (leader + 1) % MEMBERS,
     };
-    let survivors: Vec<usize> = (0..MEMBERS).filter(|other| *other != member).collect();
-    let verdicts = |stage: &Stage| -> usize {
-        survivors
-            .iter()
-            .map(|other| watch::verdicts(&stage.cluster, *other))
-            .sum()
-    };
-    let judged = verdicts(stage);
-    stage.fleet()?.forget();
+    let observer = Observer::start(stage, (0..MEMBERS).filter(|other| *other != member))?;
     let before = stage.fleet()?.seen();
 
     let killed = Instant::now();
@@ -105,7 +92,6 @@ pub async fn run(stage: &mut Stage, victim: Victim, progress: &Progress) -> Resu
         let pairs = now.iter().zip(&before).filter(|(_, then)| of_victim(then));
         Times::of(pairs.filter_map(|(seen, _)| Some(when(seen)?.saturating_duration_since(killed))))
     };
-    let longest = fleet.longest();
     let kill = Kill {
         victim,
         opened: came(|seen| seen.opened),
@@ -116,17 +102,7 @@ pub async fn run(stage: &mut Stage, victim: Victim, progress: &Progress) -> Resu
             .zip(&before)
             .filter(|(now, then)| !of_victim(then) && now.sessions > then.sessions)
             .count(),
-        longest_ms: longest
-            .iter()
-            .max()
-            .map_or(0.0, |longest| longest.as_secs_f64() * 1e3),
-        // Agents get their stop signal after seven eighths of the lease.
-        lapsed: longest
-            .iter()
-            .filter(|longest| **longest > windows.self_stop * 7 / 8)
-            .count(),
-        misjudged: verdicts(stage) - judged,
-        failures: fleet.failures(),
+        disruption: observer.finish(stage)?,
         spread: fleet.spread(),
     };
     let took = kill

@@ -13,6 +13,7 @@
 //! | `fleet`, `runner`, `session`, `meter` | the runners, one of them, its connection, the bytes of all connections |
 //! | `container`, `placements`, `ledger` | what a runner says of its container; its list; who was given what, and when |
 //! | `steady`, `kill`, `silence` | the measures of sessions |
+//! | `disruption` | how much a step disturbs healthy runners |
 //! | `agents` | the measures of agents |
 //! | `dashboard` | the dashboard in a browser |
 //! | `times`, `report`, `rows` | how long it took how many; the tables and the JSON file |
@@ -20,6 +21,7 @@
 mod agents;
 mod container;
 mod dashboard;
+mod disruption;
 mod fleet;
 mod kill;
 mod ledger;
@@ -67,7 +69,10 @@ pub async fn run(options: &Options) -> Result<()> {
     // A join and an attachment where there are runners; two steps for each kill.
     let kills = [Measure::Follower, Measure::Leader];
     let kills = kills.iter().filter(|kill| options.has(**kill));
-    let steps = 2 * usize::from(options.needs_runners()) + options.measures().count() + kills.count();
+    let steps = 2 * usize::from(options.needs_runners())
+        + options.measures().count()
+        + kills.count()
+        + usize::from(options.agents.beside.is_some());
     let progress = Progress::new(steps as u64);
     progress.doing("three managers start".to_owned());
     let mut stage = Stage::start(options).await?;

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
     use crate::{
         machine::Memory,
-        scale::{fleet::Failures, kill::Victim, options::Measure, times::Times},
+        scale::{disruption::Disruption, fleet::Failures, kill::Victim, options::Measure, times::Times},
     };
 
     fn report() -> Report {
@@ -294,12 +294,14 @@ mod tests {
             opened: times,
             confirmed: times,
             others: 0,
-            longest_ms: 2500.0,
-            lapsed: 0,
-            misjudged: 0,
-            failures: Failures {
-                kinds: [("slow to answer", 7)].into(),
-                first: None,
+            disruption: Disruption {
+                longest_ms: 2500.0,
+                lapsed: 0,
+                misjudged: 0,
+                failures: Failures {
+                    kinds: [("slow to answer", 7)].into(),
+                    first: None,
+                },
             },
             spread: [0, 2500, 2500],
         };

@@ -148,15 +148,19 @@ pub fn kill(kill: &Kill) -> [Row; 6] {
         ("→ each has its list of placements".to_owned(), took(kill.listed)),
         (
             "other sessions that broke; containers misjudged".to_owned(),
-            format!("{}; {}", kill.others, kill.misjudged),
+            format!("{}; {}", kill.others, kill.disruption.misjudged),
         ),
         (
             "longest without a counted heartbeat; exclusive agents stopped".to_owned(),
-            format!("{} s; {}", short(kill.longest_ms / 1e3), kill.lapsed),
+            format!(
+                "{} s; {}",
+                short(kill.disruption.longest_ms / 1e3),
+                kill.disruption.lapsed
+            ),
         ),
         (
             "what broke and failed; sessions then".to_owned(),
-            format!("{}; {}", failed(&kill.failures), spread.join(" and ")),
+            format!("{}; {}", failed(&kill.disruption.failures), spread.join(" and ")),
         ),
     ]
 }

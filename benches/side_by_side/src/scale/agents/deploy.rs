@@ -16,7 +16,7 @@ use crate::{
     cluster::MEMBERS,
     progress::Progress,
     scale::{
-        fleet::Failures,
+        disruption::{Disruption, Observer},
         stage::{PATIENCE, Stage, own_processor_time},
         times::Times,
     },
@@ -45,8 +45,9 @@ pub struct Deploy {
     pub singles: Singles,
     /// From the first delete's sending until no agent was left.
     pub removed_seconds: f64,
-    /// Of sessions, over all of it.
-    pub failures: Failures,
+    /// During the deploys and the deletion.
+    #[serde(flatten)]
+    pub disruption: Disruption,
 }
 
 /// What single replicas took, each from the sending of its deploy.
@@ -63,12 +64,12 @@ pub struct Singles {
 /// A call is refused, or the replicas do not get to run or to stop.
 pub async fn run(stage: &Stage, options: &AgentOptions, progress: &Progress) -> Result<Deploy> {
     progress.doing(format!("{} replicas are deployed", options.replicas));
-    let (cluster, fleet) = (&stage.cluster, stage.fleet()?);
+    let cluster = &stage.cluster;
     let many = Group::large("many", options.replicas, DisconnectPolicy::default());
     let ones = Group::singles("single", options.singles);
     let mut follower = Caller::of(&cluster.target, (cluster.leader().await? + 1) % MEMBERS).await?;
     let crowd = Crowd::of(&cluster.target, options.clients).await?;
-    fleet.forget();
+    let observer = Observer::start(stage, 0..MEMBERS)?;
     stage.ledger.clear();
 
     let (began, managers, runners) = (Instant::now(), cluster.processor_time(), own_processor_time());
@@ -107,7 +108,7 @@ pub async fn run(stage: &Stage, options: &AgentOptions, progress: &Progress) -> 
         repeats,
         singles,
         removed_seconds: deleted.elapsed().as_secs_f64(),
-        failures: fleet.failures(),
+        disruption: observer.finish(stage)?,
     })
 }
 
@@ -126,13 +127,19 @@ pub async fn keep_running(
         &stage.cluster.target,
         Group::large("beside", replicas, DisconnectPolicy::default()),
     );
+    let (observer, began) = (Observer::start(stage, 0..MEMBERS)?, Instant::now());
     group
         .deploy(Crowd::of(target, options.clients).await?, progress)
         .await?;
     stage.ledger.until(replicas, progress).await?;
     group
         .until_running(&mut Caller::of(target, 0).await?, progress)
-        .await
+        .await?;
+    let (seconds, disruption) = (began.elapsed().as_secs_f64(), observer.finish(stage)?);
+    progress.done(&format!(
+        "{replicas} replicas ran after {seconds:.1} s: {disruption}"
+    ));
+    Ok(())
 }
 
 /// Deploys each agent once the one before it runs, through the managers in turn.

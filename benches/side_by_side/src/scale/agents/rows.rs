@@ -53,10 +53,8 @@ pub fn deploy(deploy: &Deploy) -> Vec<Row> {
             "all are deleted → stopped and gone",
             seconds(deploy.removed_seconds),
         ),
-        row(
-            "deploys that were repeated; what failed",
-            format!("{}; {}", deploy.repeats, failed(&deploy.failures)),
-        ),
+        row("deploys that were repeated", deploy.repeats.to_string()),
+        row("the runners meanwhile", deploy.disruption.to_string()),
     ]
 }
 
