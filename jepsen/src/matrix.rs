@@ -210,6 +210,17 @@ fn sets() -> Vec<Set> {
     sets
 }
 
+/// The sets that the options select.
+fn selected(options: &MatrixOptions) -> Vec<Set> {
+    let matching = sets().into_iter().filter(|set| {
+        let asked =
+            options.only.is_empty() || options.only.iter().any(|part| set.name.contains(part.as_str()));
+        asked && (set.is_quick || !options.quick)
+    });
+    let (shard, shards) = options.shard;
+    matching.skip(shard - 1).step_by(shards).collect()
+}
+
 /// Seconds of a run, unless told otherwise.
 const TIME: u64 = 60;
 const QUICK_TIME: u64 = 15;
@@ -220,13 +231,11 @@ const QUICK_TIME: u64 = 15;
 /// No fault set is left, or the table cannot be written. A run that could not be carried out is a row that says so, and
 /// the others go on.
 pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> {
-    let mut sets = sets();
-    sets.retain(|set| {
-        let asked =
-            options.only.is_empty() || options.only.iter().any(|part| set.name.contains(part.as_str()));
-        asked && (set.is_quick || !options.quick)
-    });
-    ensure!(!sets.is_empty(), "no fault set has such a name");
+    let sets = selected(options);
+    ensure!(
+        !sets.is_empty(),
+        "no fault set has such a name, or the shard is empty"
+    );
     let time = options
         .time
         .unwrap_or(if options.quick { QUICK_TIME } else { TIME });
@@ -347,7 +356,26 @@ fn cells(outcome: &Outcome) -> [String; 5] {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+    use crate::options::{Options, Verb};
+
+    #[test]
+    fn each_set_is_in_exactly_one_shard() {
+        let parse = |shard| Options::try_parse_from(["jepsen", "matrix", "--shard", shard]);
+        let shards = ["1/3", "2/3", "3/3"].map(|shard| match parse(shard).unwrap().verb {
+            Verb::Matrix(options) => selected(&options),
+            _ => unreachable!(),
+        });
+        for set in sets() {
+            let found = shards.iter().flatten().filter(|one| one.name == set.name);
+            assert_eq!(found.count(), 1, "{}", set.name);
+        }
+        for invalid in ["0/3", "4/3", "1/0", "1", "a/b"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
+        }
+    }
 
     /// Otherwise it would be left out, as what a machine can't do is.
     #[test]

@@ -135,6 +135,9 @@ pub struct MatrixOptions {
     /// Only fault sets whose name contains one of these
     #[arg(long, value_delimiter = ',')]
     pub only: Vec<String>,
+    /// Only every Nth fault set, starting with the Kth. Shards can run at the same time, each with its own --store
+    #[arg(long, value_name = "K/N", default_value = "1/1", value_parser = shard)]
+    pub shard: (usize, usize),
     /// Operations a second
     #[arg(long, default_value_t = 500)]
     pub rate: u64,
@@ -150,6 +153,13 @@ pub struct MatrixOptions {
     /// Where runs are kept
     #[arg(long, value_name = "DIR", default_value = "jepsen/store")]
     pub store: PathBuf,
+}
+
+fn shard(text: &str) -> Result<(usize, usize), &'static str> {
+    match text.split_once('/').map(|(k, n)| (k.parse(), n.parse())) {
+        Some((Ok(k), Ok(n))) if (1..=n).contains(&k) => Ok((k, n)),
+        _ => Err("it must be K/N with K from 1 to N, such as 2/4"),
+    }
 }
 
 /// A stay may be as short as a fault takes anyway, and not longer than a run is worth.
