@@ -65,7 +65,7 @@ impl RunnerProposer {
         window: ReportWindow,
     ) -> BoxFuture<'static, Answer> {
         let (author, count) = (self.clone(), reports.len());
-        // A session does not poll its proposals while it handles a frame. The task releases the permit regardless.
+        // Spawned, so that the permit is released even while the session is handling a frame.
         let task = AbortOnDropHandle::new(spawn_boxed(async move {
             let command = author.report(reports);
             author.allowance.afford(&command).await;

@@ -17,8 +17,12 @@ const CAPACITY: usize = 1_024;
 /// The cost of a log entry itself, in reports.
 const ENTRY: usize = 16;
 
-/// The longest that [`ReportWindow::caught_up`] waits, so that a backlog only slows down new work, such as a stop.
+/// The longest that [`ReportWindow::caught_up`] waits. Urgent changes, such as a stop, must reach runners during a backlog too.
 pub(in crate::session) const MAX_WAIT: Duration = Duration::from_millis(100);
+
+fn cost(reports: usize) -> u32 {
+    reports.saturating_add(ENTRY).min(CAPACITY) as u32
+}
 
 /// Admits proposals of reports in the order of their arrival. Clones share the capacity.
 #[derive(Debug, Clone)]
@@ -33,9 +37,13 @@ impl Default for ReportWindow {
 impl ReportWindow {
     /// Waits until there is room for an entry with this many reports. Hold the permit until the proposal has a result.
     pub(in crate::session) async fn admit(&self, reports: usize) -> SemaphorePermit<'_> {
-        let cost = reports.saturating_add(ENTRY).min(CAPACITY) as u32;
-        let permit = self.0.acquire_many(cost).await;
+        let permit = self.0.acquire_many(cost(reports)).await;
         permit.expect("the semaphore is private and never closed")
+    }
+
+    /// Like [`Self::admit`], but returns `None` instead of waiting.
+    pub(in crate::session) fn try_admit(&self, reports: usize) -> Option<SemaphorePermit<'_>> {
+        self.0.try_acquire_many(cost(reports)).ok()
     }
 
     /// Waits until the proposals that are queued now have been admitted, but for at most [`MAX_WAIT`].

@@ -14,7 +14,7 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 use tracing::Instrument;
 
-use super::{accept::complain, channel::Channel, registry::Handle, serve::Session};
+use super::{accept::complain, channel::Channel, outbox::Waiting, registry::Handle, serve::Session};
 use crate::{
     command::{Command, ContainerCommand, Outcome, Rejection},
     consensus::ReadError,
@@ -25,7 +25,7 @@ use crate::{
         access::{admit, certificates, limits::RunnerLimits, proposer::RunnerProposer},
         agents::{
             desired,
-            reports::{self, bounded},
+            reports::{self, Reports, bounded},
         },
         containers::{host_info, location},
     },
@@ -89,7 +89,7 @@ pub(in crate::session) async fn serve(
         () = core.shutdown.cancelled() => Err(super::serve::stopping()),
         opened = opening => opened,
     };
-    let (opened, start) = match opened {
+    let (opened, start, deferred) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
             if core.shutdown.is_cancelled() || core.streams.is_draining() {
@@ -118,7 +118,7 @@ pub(in crate::session) async fn serve(
     let sampled = core.samples.open(id);
     let mut finding = JoinSet::new();
     finding.spawn_boxed(location::find(core.clone(), author.clone(), id, boot, proof));
-    let session = Session::new(core, handle, author, terms, channel).run();
+    let session = Session::new(core, handle, author, terms, channel, deferred).run();
     let end = session
         .instrument(tracing::debug_span!("session", container = %name))
         .await;
@@ -126,8 +126,8 @@ pub(in crate::session) async fn serve(
     tracing::info!(container = %id, %name, %address, "a session closed: {end}");
 }
 
-/// Makes the session known to the cluster: the revision at which this manager's state knows it, and the number of the
-/// runner's start.
+/// Registers the session. Returns the revision of that entry, the runner's incarnation number, and the hello's reports that the
+/// session still has to propose.
 async fn open(
     core: &Core,
     author: &RunnerProposer,
@@ -136,7 +136,7 @@ async fn open(
     address: SocketAddr,
     hello: Hello,
     deadline: Instant,
-) -> Result<(Revision, Revision), Refusal> {
+) -> Result<(Revision, Revision, Reports), Refusal> {
     let boot = hello.boot;
     // First of all: who is not known must not take a session's place.
     recognize(core, author, id, identity).await?;
@@ -170,22 +170,35 @@ async fn open(
     let late = |error: ReadError| Refusal::for_now(error.to_string());
     // This state has every placement that the runner received before it asked for this session.
     core.consensus.at_least(known, deadline).await.map_err(late)?;
-    let placements = {
+    let (mut placements, held) = {
         let _turn = core.hellos.turn().await;
         let state = core.consensus.state();
         desired::standing(&state, id, boot, opened)?;
-        let mut placements = state.abandoned_placements(id, &hello.placements);
-        let held = hello.placements.into_iter();
-        placements.extend(held.filter(|report| state.report_matters(id, report)));
-        placements
+        let abandoned = state.abandoned_placements(id, &hello.placements);
+        let held = hello
+            .placements
+            .into_iter()
+            .filter(|report| state.report_matters(id, report));
+        (abandoned, held.map(bounded).collect::<Vec<_>>())
     };
+    // No heartbeat is acknowledged before the session is open, so the opening must not wait behind a backlog of reports. Those of
+    // placements that the runner holds can follow the first list, like any later report.
+    let (permit, mut deferred) = (
+        core.reports.try_admit(held.len().min(reports::BATCH)),
+        Reports::default(),
+    );
+    match permit {
+        Some(_) => placements.extend(held),
+        None => deferred.put_back(held),
+    }
     for reports in placements.chunks(reports::BATCH) {
         let report = author.report(reports.iter().cloned().map(bounded).collect());
         known = told(author, &report).await?;
     }
+    drop(permit);
     let state = core.consensus.at_least(known, deadline).await.map_err(late)?;
     let container = desired::standing(&state, id, boot, opened)?;
-    Ok((opened, container.starts.number))
+    Ok((opened, container.starts.number, deferred))
 }
 
 /// That the runner is the one that has joined. A certificate is not enough: the CA's key may be in other hands.

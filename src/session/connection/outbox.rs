@@ -45,16 +45,20 @@ pub(in crate::session) struct Outbox<W: Waiting> {
 
 impl<W: Waiting> Default for Outbox<W> {
     fn default() -> Self {
+        Self::new(W::default())
+    }
+}
+
+impl<W: Waiting> Outbox<W> {
+    pub fn new(waiting: W) -> Self {
         Self {
-            waiting: W::default(),
+            waiting,
             under_way: None,
             not_before: None,
             backoff: PAUSES,
         }
     }
-}
 
-impl<W: Waiting> Outbox<W> {
     /// Proposes what waits for as long as it is taken, and ends with a rejection. `propose` gives `None` for what the
     /// log knows already. The future may be dropped at any point; the next call goes on from there.
     pub async fn run(
@@ -93,6 +97,13 @@ impl<W: Waiting> Outbox<W> {
                     }
                 }
             }
+        }
+    }
+
+    /// Cancels the wait for the current proposal, and queues its content again. The proposal may still take effect.
+    pub fn recall(&mut self) {
+        if let Some((batch, _)) = self.under_way.take() {
+            self.waiting.put_back(batch);
         }
     }
 

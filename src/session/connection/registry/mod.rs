@@ -316,7 +316,7 @@ impl SessionRegistry {
             let state = Arc::clone(&consensus.objects());
             let mut rest = REST;
             if !state.same_placing(&last) {
-                rest = rest.max(self.look(&state, reports).await * REST_SHARE);
+                rest = rest.max(self.look(|| Arc::clone(&consensus.objects()), reports).await * REST_SHARE);
             }
             last = state;
             sleep(rest).await;
@@ -324,15 +324,15 @@ impl SessionRegistry {
     }
 
     /// Wakes the sessions that are affected by a change. Returns how long it has worked since its last pause.
-    async fn look(&self, state: &State, reports: &ReportWindow) -> Duration {
+    async fn look(&self, latest: impl Fn() -> Arc<State>, reports: &ReportWindow) -> Duration {
         let sessions = self.with(|sessions| sessions.clone());
-        let (mut woken, mut began) = (0, Instant::now());
+        let (mut state, mut woken, mut began) = (latest(), 0, Instant::now());
         for handle in sessions.values() {
-            woken += usize::from(handle.look(state));
+            woken += usize::from(handle.look(&state));
             if woken == WOKEN_TOGETHER {
                 sleep(AFTER_WAKING.max(began.elapsed() * REST_SHARE)).await;
                 reports.caught_up().await;
-                (woken, began) = (0, Instant::now());
+                (state, woken, began) = (latest(), 0, Instant::now());
             }
         }
         began.elapsed()

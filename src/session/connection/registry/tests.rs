@@ -26,7 +26,7 @@ fn a_look_wakes_only_sessions_whose_container_or_agents_changed() {
     let _places = handles.clone().map(|handle| roster.enter(handle));
     let look = |bench: &StateFixture| {
         roster
-            .look(&bench.state, &ReportWindow::default())
+            .look(|| Arc::new(bench.state.clone()), &ReportWindow::default())
             .now_or_never()
             .unwrap();
         handles.each_ref().map(|handle| woken(handle))
@@ -63,7 +63,7 @@ fn a_container_that_went_before_the_first_look_wakes_its_session() {
     assert!(handle.take_changed());
     bench.remove(1).unwrap();
     roster
-        .look(&bench.state, &ReportWindow::default())
+        .look(|| Arc::new(bench.state.clone()), &ReportWindow::default())
         .now_or_never()
         .unwrap();
     assert!(woken(&handle));
@@ -71,11 +71,11 @@ fn a_container_that_went_before_the_first_look_wakes_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn many_sessions_are_woken_a_few_at_a_time() {
-    let (state, roster) = (State::default(), SessionRegistry::default());
+    let roster = SessionRegistry::default();
     let handles = Vec::from_iter((1..=70).map(|id| Arc::new(Handle::new(ContainerId(id), 1))));
     let _places = Vec::from_iter(handles.iter().map(|handle| roster.enter(handle.clone())));
     let reports = ReportWindow::default();
-    let mut look = std::pin::pin!(roster.look(&state, &reports));
+    let mut look = std::pin::pin!(roster.look(Arc::default, &reports));
     for expected in [WOKEN_TOGETHER, WOKEN_TOGETHER, 6] {
         let _ = futures::poll!(&mut look);
         let woken = handles.iter().filter_map(|one| one.woken().now_or_never());
@@ -86,13 +86,13 @@ async fn many_sessions_are_woken_a_few_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_of_reports_slows_the_waking_down_but_does_not_stop_it() {
-    let (state, roster) = (State::default(), SessionRegistry::default());
+    let roster = SessionRegistry::default();
     let handles = (1..=70).map(|id| Arc::new(Handle::new(ContainerId(id), 1)));
     let _places = Vec::from_iter(handles.map(|handle| roster.enter(handle)));
     let reports = ReportWindow::default();
     let _full = reports.admit(usize::MAX).await;
     let began = Instant::now();
-    roster.look(&state, &reports).await;
+    roster.look(Arc::default, &reports).await;
     assert_eq!(began.elapsed(), (AFTER_WAKING + MAX_WAIT) * 2);
 }
 

@@ -9,8 +9,9 @@ use tokio::time::{Instant, timeout};
 
 use super::{Session, SessionEnd};
 use crate::{
+    command::Command,
     model::session::{FromManager, FromRunner, PlacementReport},
-    session::{Refusal, access::limits::TooMuch, agents::desired, telemetry},
+    session::{Refusal, access::limits::TooMuch, agents::desired, connection::outbox::Waiting, telemetry},
 };
 
 /// The timeout for committing a goodbye, a drain or a cut-off.
@@ -126,19 +127,29 @@ impl Session<'_> {
         }
     }
 
+    /// Commits the queued reports, without waiting for the report window, and then the command. Otherwise a job that has just
+    /// finished would be moved or replaced, and run again.
+    async fn propose_after_reports(&mut self, command: Command) {
+        self.reports.recall();
+        while let Some(reports) = self.reports.waiting.take() {
+            self.author.insist(&self.author.report(reports)).await;
+        }
+        self.author.insist(&command).await;
+    }
+
     /// Drains the container of a runner that is shutting down. After a failure, the runner repeats the request in its next session.
     async fn drain(&mut self) -> Result<(), SessionEnd> {
-        let drained = timeout(LEAVING, self.author.insist(&self.author.drain())).await;
+        let drained = timeout(LEAVING, self.propose_after_reports(self.author.drain())).await;
         let late = |_| Refusal::for_now("the managers did not confirm the drain in time").into();
-        drained.map(drop).map_err(late)
+        drained.map_err(late)
     }
 
     /// The runner has stopped its agents; they may start elsewhere at once.
     async fn leave(&mut self) -> SessionEnd {
         let leave = self.author.leave();
         // If the entry is lost, the leader detects the missing heartbeats instead.
-        match timeout(LEAVING, self.author.insist(&leave)).await {
-            Ok(_) => SessionEnd::Left,
+        match timeout(LEAVING, self.propose_after_reports(leave)).await {
+            Ok(()) => SessionEnd::Left,
             Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
         }
     }

@@ -89,6 +89,7 @@ impl<'a> Session<'a> {
         author: RunnerProposer,
         terms: SessionParams,
         channel: Channel,
+        deferred: Reports,
     ) -> Self {
         Self {
             core,
@@ -98,7 +99,7 @@ impl<'a> Session<'a> {
             managers: core.managers.subscribe(),
             terms,
             channel,
-            reports: Outbox::default(),
+            reports: Outbox::new(deferred),
             assessed: Outbox::default(),
             rivalry: Outbox::default(),
             certified: Outbox::default(),
