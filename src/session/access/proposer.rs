@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use smol_str::SmolStr;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{admit, limits::RunnerLimits};
@@ -12,7 +12,7 @@ use crate::{
     command::{
         AgentCommand, Command, ContainerCommand, DenialReason, HubCommand, MigrationCommand, Principal, Reply,
     },
-    consensus::{Consensus, ProposeError},
+    consensus::{Consensus, DEADLINE, ProposeError},
     model::{ContainerId, PlacementId, session::PlacementReport},
     session::{Core, agents::report_window::ReportWindow, connection::outbox::Answer},
     task::spawn_boxed,
@@ -70,7 +70,15 @@ impl RunnerProposer {
             let command = author.report(reports);
             author.allowance.afford(&command).await;
             let _permit = window.admit(count).await;
-            author.try_once(command).await
+            let answer = author.try_once(command).await;
+            if let Ok(reply) = &answer {
+                // The reply is the leader's. A follower that applies more slowly must slow down its own sessions.
+                let _ = author
+                    .consensus
+                    .at_least(reply.revision, Instant::now() + DEADLINE)
+                    .await;
+            }
+            answer
         }));
         Box::pin(async move {
             task.await
