@@ -149,6 +149,8 @@ pub(super) struct Shared {
     /// version makes the next writes copy what they touch, so it is done when someone looks.
     pub published: ArcSwap<State>,
     pub revision: AtomicU64,
+    /// The log time of `current`. Every append reads it, and must not wait for a slow entry to be applied.
+    pub applied_time: Mutex<Timestamp>,
     /// Set while a starting manager replays its log. There are no readers yet, so the state can be changed without copying.
     pub is_replaying: AtomicBool,
     /// What [`State::bytes`] was of the state in the last snapshot.
@@ -199,6 +201,11 @@ impl Shared {
         let current = self.lock();
         self.is_replaying.store(false, Ordering::Relaxed);
         self.publish(&current);
+    }
+
+    pub fn applied_time(&self) -> MutexGuard<'_, Timestamp> {
+        // Nothing panics while it is held.
+        self.applied_time.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn lock(&self) -> MutexGuard<'_, State> {

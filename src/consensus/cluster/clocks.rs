@@ -207,8 +207,7 @@ impl Core {
             self.compare_clocks().await;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
-        // Not of a published version: to publish one for each batch would make every write copy what it touches.
-        let last = self.shared.lock().now();
+        let last = *self.shared.applied_time();
         self.clocks.log_time(term, last)
     }
 

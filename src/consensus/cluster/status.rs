@@ -231,18 +231,23 @@ fn still_leads(core: &Core, term: u64) -> bool {
     metrics.state == ServerState::Leader && metrics.current_term == term
 }
 
-async fn confirm(core: &Core) -> bool {
-    let confirmed = async {
-        if !matches!(core.route(), Route::Here) {
-            return false;
-        }
-        let Ok(index) = core.read_index(REFRESH).await else {
-            return false;
-        };
-        let mut applied = core.shared.applied.subscribe();
-        applied.wait_for(|now| *now >= index).await.is_ok()
+/// Whether a quorum confirms this leader. Waits until it has applied what is committed now, or until its role changes.
+///
+/// The wait has no timeout: under load, each new attempt would wait for a later index, and never catch up.
+pub(in crate::consensus) async fn confirm(core: &Core) -> bool {
+    let mut role = core.watch_role();
+    if !matches!(core.route(), Route::Here) {
+        return false;
+    }
+    let Ok(index) = core.read_index(REFRESH).await else {
+        return false;
     };
-    tokio::time::timeout(REFRESH, confirmed).await.unwrap_or(false)
+    let mut applied = core.shared.applied.subscribe();
+    tokio::select! {
+        biased;
+        reached = applied.wait_for(|now| *now >= index) => reached.is_ok(),
+        _ = role.changed() => false,
+    }
 }
 
 #[cfg(test)]

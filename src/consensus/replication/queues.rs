@@ -44,6 +44,7 @@ impl Shared {
             current: Mutex::new(State::default()),
             published: ArcSwap::from_pointee(State::default()),
             revision: AtomicU64::new(0),
+            applied_time: Mutex::default(),
             is_replaying: AtomicBool::new(true),
             in_snapshot: AtomicU64::new(0),
             replay_cost: ReplayCost::default(),

@@ -16,11 +16,15 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
-use tokio::{task::yield_now, time::Instant};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    task::{block_in_place, yield_now},
+    time::Instant,
+};
 
 use super::replay_cost::SnapshotStart;
 use crate::{
-    command::{Outcome, Reply},
+    command::{Command, Outcome, Reply},
     consensus::{
         cluster::{
             finalize::{self, is_newer, newer},
@@ -39,7 +43,7 @@ use crate::{
 /// The most entries that are applied under one lock, so that the first responses of a large batch do not wait for the last.
 const CHUNK: usize = 64;
 
-/// After this time apply releases the lock and its thread, because one entry can change thousands of placements.
+/// After this time apply releases the lock and responds. On a worker thread of the runtime, it also yields.
 const SLICE: Duration = Duration::from_millis(5);
 
 /// The state as raft sees it.
@@ -124,15 +128,20 @@ impl StateMachine {
         }
         let mut current = self.shared.lock();
         *current = state;
+        *self.shared.applied_time() = current.now();
         self.shared.publish_unless_replaying(&current);
         self.announce(current.revision(), Tables::ALL);
     }
 
     /// Applies a chunk. `busy` is the time that apply has taken since it last yielded.
     async fn apply_chunk(&mut self, chunk: &mut Vec<EntryResponder<TypeConfig>>, busy: &mut Duration) {
+        let is_heavy = chunk.iter().any(|(entry, _)| may_be_slow(entry));
         let mut entries = chunk.drain(..);
+        if is_heavy && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+            return block_in_place(|| self.apply_heavy(entries));
+        }
         while entries.len() > 0 {
-            *busy += self.apply_slice(&mut entries);
+            *busy += self.apply_slice(&mut entries, false);
             if *busy >= self.slice {
                 *busy = Duration::ZERO;
                 yield_now().await;
@@ -140,8 +149,24 @@ impl StateMachine {
         }
     }
 
+    /// Applies entries while another thread runs this worker's tasks, so that Raft's heartbeats continue. The published state is
+    /// kept current, because a reader would otherwise block its own worker on the lock.
+    fn apply_heavy(&mut self, mut entries: Drain<'_, EntryResponder<TypeConfig>>) {
+        if !self.shared.is_replaying.load(Ordering::Relaxed) {
+            // This publishes any earlier writes of configs.
+            drop(self.shared.state());
+        }
+        while entries.len() > 0 {
+            self.apply_slice(&mut entries, true);
+        }
+    }
+
     /// Applies entries until the slice is used up, makes them visible, and then responds. Returns the time that they took.
-    fn apply_slice(&mut self, entries: &mut Drain<'_, EntryResponder<TypeConfig>>) -> Duration {
+    fn apply_slice(
+        &mut self,
+        entries: &mut Drain<'_, EntryResponder<TypeConfig>>,
+        always_publish: bool,
+    ) -> Duration {
         failpoint!("apply");
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(entries.len());
         let mut current = self.shared.lock();
@@ -156,7 +181,8 @@ impl StateMachine {
             }
         }
         let (revision, touched) = (current.revision(), current.tables().since(&before));
-        if touched.meets(Tables::OBJECTS) {
+        *self.shared.applied_time() = current.now();
+        if always_publish || touched.meets(Tables::OBJECTS) {
             self.shared.publish_unless_replaying(&current);
         }
         let became_v2 = !was_v2 && current.is_v2();
@@ -187,6 +213,13 @@ impl StateMachine {
         self.shared.applied.send_replace(revision);
         self.shared.tables.tell(touched, revision);
     }
+}
+
+/// Whether an entry may change thousands of placements. The work of configs and messages has a small bound, and they are too
+/// frequent to pay for a thread switch.
+fn may_be_slow(entry: &Entry) -> bool {
+    let is_light = |command: &Command| matches!(command, Command::Config(_) | Command::Hub(_));
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if !is_light(&proposal.command))
 }
 
 /// Applies one entry. That of a change of the managers replaces `membership`.

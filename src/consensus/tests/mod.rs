@@ -8,6 +8,7 @@ mod membership;
 mod reads;
 mod room;
 mod sizes;
+mod slow_apply;
 mod versions;
 
 use std::{

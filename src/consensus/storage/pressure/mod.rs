@@ -281,7 +281,7 @@ pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: Reso
     let mut shrunk: Option<Instant> = None;
     loop {
         looks.tick().await;
-        let state = core.shared.lock().bytes();
+        let state = core.shared.state().bytes();
         let last = core.snapshots.latest().map_or(0, |file| file.bytes());
         let in_last = core.shared.in_snapshot.load(Ordering::Relaxed);
         // What is not counted, such as kept answers and events, takes about as much as before.
