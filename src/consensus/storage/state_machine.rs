@@ -138,7 +138,9 @@ impl StateMachine {
         let is_heavy = chunk.iter().any(|(entry, _)| may_be_slow(entry));
         let mut entries = chunk.drain(..);
         if is_heavy && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
-            return block_in_place(|| self.apply_heavy(entries));
+            block_in_place(|| self.apply_heavy(entries));
+            // If the blocking pool is full, no thread has taken over this worker's tasks.
+            return yield_now().await;
         }
         while entries.len() > 0 {
             *busy += self.apply_slice(&mut entries, false);
@@ -374,16 +376,41 @@ mod tests {
     use openraft::vote::RaftLeaderId;
 
     use super::*;
-    use crate::consensus::{Stores, types::Vote};
+    use crate::{
+        command::{AgentCommand, Principal, Proposal},
+        consensus::{Stores, types::Vote},
+    };
 
-    #[tokio::test]
-    async fn slow_entries_are_visible_one_by_one_and_other_tasks_run_between_them() {
-        let dir = tempfile::tempdir().unwrap();
+    async fn open(dir: &tempfile::TempDir) -> (StateMachine, Arc<Shared>) {
         let fatal: Fatal = Arc::new(|why| panic!("{why}"));
         let Stores { log, snapshots } = Stores::open(dir.path(), fatal.clone()).await.unwrap();
         let shared = Arc::new(Shared::new(1).0);
         let files = SnapshotFiles { snapshots, log };
-        let mut machine = StateMachine::open(shared.clone(), files, fatal).unwrap();
+        (StateMachine::open(shared.clone(), files, fatal).unwrap(), shared)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn apply_yields_after_entries_that_may_be_slow() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut machine, shared) = open(&dir).await;
+        let proposal = Proposal {
+            at: shared.state().now(),
+            by: Principal::Manager,
+            key: None,
+            command: Command::Agent(AgentCommand::Place(Vec::new())),
+        };
+        let log_id = LogId::new(Vote::new_committed(1, 1).leader_id.to_committed(), 1);
+        let payload = EntryPayload::Normal(Arc::new(proposal));
+        let mut applying = pin!(machine.apply(stream::iter([Ok((Entry { log_id, payload }, None))])));
+        assert!(poll!(&mut applying).is_pending());
+        assert_eq!(shared.state().revision(), 1);
+        applying.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn slow_entries_are_visible_one_by_one_and_other_tasks_run_between_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut machine, shared) = open(&dir).await;
         machine.slice = Duration::ZERO;
         let entry = |index| {
             let log_id = LogId::new(Vote::new_committed(1, 1).leader_id.to_committed(), index);
