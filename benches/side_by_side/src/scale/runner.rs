@@ -57,7 +57,7 @@ pub struct Runner {
     /// Whether its container is one of those that are silenced.
     chosen: bool,
     container: ContainerId,
-    leaf: Leaf,
+    tls: Arc<rustls::ClientConfig>,
     tour: Tour,
     /// Changes with each start.
     boot: u64,
@@ -112,12 +112,12 @@ impl Runner {
         };
         Ok(Self {
             tour: Tour::new(access.managers.clone()),
+            tls: security::session_client(&access.trust, Some(&leaf))?,
             access,
             number,
             name,
             chosen,
             container,
-            leaf,
             boot: rand::random_range(1..=u64::MAX),
             start: IncarnationClaim {
                 lock: rand::random_range(1..=u64::MAX),
@@ -210,8 +210,7 @@ impl Runner {
     }
 
     async fn open(&mut self, slot: &SharedRecord) -> Result<Link, Failure> {
-        let tls = security::session_client(&self.access.trust, Some(&self.leaf))?;
-        let mut link = Link::open(self.tour.current(), tls, &self.access.meter).await?;
+        let mut link = Link::open(self.tour.current(), self.tls.clone(), &self.access.meter).await?;
         self.start.session += 1;
         let mut reports = self.placements.begin_session();
         let others = reports.split_off(reports.len().min(LIST_PART));

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{
+    disruption::Observer,
     fleet::{Failures, Fleet, RunnerRecord},
     ledger::Ledger,
     meter::Meter,
@@ -155,11 +156,11 @@ impl Stage {
     /// # Errors
     /// They take too long.
     pub async fn reopen(&mut self, progress: &Progress) -> Result<Step> {
+        let observer = Observer::start(self, 0..MEMBERS)?;
         let fleet = self.fleet.as_mut().context("no runner has attached yet")?;
         let count = fleet.len();
         progress.doing(format!("{count} sessions are closed at once"));
         let before = fleet.seen();
-        fleet.forget();
         let clock = Clock::start(&self.cluster);
         fleet.reopen();
         let is_back = |all: &[RunnerRecord]| {
@@ -173,8 +174,9 @@ impl Stage {
             .await?;
         let step = clock.stop(&self.cluster, count).of(fleet, &clock);
         progress.done(&format!(
-            "{count} sessions were closed and open again after {:.1} s",
-            step.seconds
+            "{count} sessions were closed and open again after {:.1} s: {}",
+            step.seconds,
+            observer.finish(self)?
         ));
         Ok(step)
     }
