@@ -106,7 +106,9 @@ fn main() -> ExitCode {
             None => {
                 security::install_crypto();
                 let builder = tokio::runtime::Builder::new_current_thread();
-                process::block_on(builder, async { Ok(cli::run(global, *noun, &mut command).await) })
+                process::block_on(builder, async {
+                    Ok(cli::run_boxed(global, *noun, &mut command).await)
+                })
             }
         },
     })

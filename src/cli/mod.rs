@@ -257,6 +257,18 @@ pub async fn run(global: Global, noun: CliCommand, command: &mut clap::Command) 
     }
 }
 
+/// Like [`run`], but compiled as part of this library. An `async fn` is compiled in the crate that awaits it, so the binary would
+/// otherwise get a second copy of the generic code that the commands use.
+#[doc(hidden)]
+#[inline(never)]
+pub fn run_boxed(
+    global: Global,
+    noun: CliCommand,
+    command: &mut clap::Command,
+) -> futures::future::LocalBoxFuture<'_, u8> {
+    Box::pin(run(global, noun, command))
+}
+
 async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command) -> Result<(), CliError> {
     let format = if global.quiet {
         Format::Name

@@ -19,6 +19,7 @@ mod upgrade;
 
 use std::{future::Future, io, path::Path, sync::Arc};
 
+use futures::future::LocalBoxFuture;
 use nix::sys::prctl::set_dumpable;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -146,8 +147,13 @@ fn begin(logs: &LogsConfig) -> Result<Metrics, u8> {
     set_up.map_err(|error| end::failed(&error, end::FAILED))
 }
 
-/// Runs `work` to its end on a runtime of its own; gives its exit code.
-pub fn block_on(mut builder: Builder, work: impl Future<Output = io::Result<u8>>) -> u8 {
+/// Runs `work` on a new runtime, and returns its exit code.
+pub fn block_on(builder: Builder, work: impl Future<Output = io::Result<u8>>) -> u8 {
+    block_on_boxed(builder, Box::pin(work))
+}
+
+/// Tokio polls the future in several places, each of which would get its own copy of an unboxed future's code.
+fn block_on_boxed(mut builder: Builder, work: LocalBoxFuture<'_, io::Result<u8>>) -> u8 {
     let threads = machine::thread_limit(Path::new("/")).map_or(BLOCKING_THREADS, blocking_threads);
     builder.max_blocking_threads(usize::try_from(threads).unwrap_or(1));
     let runtime = builder.enable_all().build();
