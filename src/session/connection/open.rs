@@ -140,6 +140,8 @@ async fn open(
     let boot = hello.boot;
     // First of all: who is not known must not take a session's place.
     recognize(core, author, id, identity).await?;
+    // This runner's lease is running out, while those that wait for their first list are already renewing theirs.
+    core.first_lists.give_way();
     let connect = Command::Container(ContainerCommand::Connect {
         id,
         boot,

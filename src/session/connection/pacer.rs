@@ -3,7 +3,10 @@
 //! When a manager fails, thousands of runners reconnect together, and each needs work that grows with its placements. Done all at
 //! once, that work would delay Raft and the heartbeats of open sessions, whose runners would then reconnect too.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::{Mutex, MutexGuard},
@@ -18,9 +21,15 @@ const BURST: u64 = 20_000;
 /// The most that one turn is charged, in microseconds. A longer one has probably been interrupted by a pause of the process.
 const MAX_CHARGE: u64 = 50_000;
 
+/// The pause before the next turn after [`Pacer::give_way`]. About 40 turns a second remain, so the queue is never starved.
+const GIVE_WAY: Duration = Duration::from_millis(25);
+
 /// Gives out turns one at a time and in order, with pauses that keep them to a share of the time.
 #[derive(Debug)]
-pub(in crate::session) struct Pacer(Mutex<Budget>);
+pub(in crate::session) struct Pacer {
+    budget: Mutex<Budget>,
+    gives_way: AtomicBool,
+}
 
 #[derive(Debug)]
 struct Budget {
@@ -38,18 +47,32 @@ pub(in crate::session) struct Turn<'a> {
 impl Pacer {
     /// Limits the turns to `percent` of one core.
     pub(in crate::session) fn new(percent: u64) -> Self {
-        Self(Mutex::new(Budget {
+        let budget = Mutex::new(Budget {
             micros: TokenBucket::full(RateLimit {
                 per_second: percent * 10_000,
                 saved: BURST,
             }),
             paused_until: Instant::now(),
-        }))
+        });
+        Self {
+            budget,
+            gives_way: AtomicBool::new(false),
+        }
+    }
+
+    /// Delays the next turn in favour of more urgent work. It has no effect on an idle pacer.
+    pub(in crate::session) fn give_way(&self) {
+        if self.budget.try_lock().is_err() {
+            self.gives_way.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Waits for a turn. Safe to cancel.
     pub(in crate::session) async fn turn(&self) -> Turn<'_> {
-        let budget = self.0.lock().await;
+        let mut budget = self.budget.lock().await;
+        if self.gives_way.swap(false, Ordering::Relaxed) {
+            budget.paused_until = budget.paused_until.max(Instant::now() + GIVE_WAY);
+        }
         if budget.paused_until > Instant::now() {
             sleep_until(budget.paused_until).await;
         }
@@ -88,6 +111,20 @@ mod tests {
             work(&pacer, 10).await;
         }
         assert!((3_800..=4_100).contains(&began.elapsed().as_millis()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_busy_pacer_gives_way_and_its_turns_continue() {
+        let pacer = Pacer::new(25);
+        pacer.give_way();
+        let turn = pacer.turn().now_or_never().unwrap();
+        (0..1_000).for_each(|_| pacer.give_way());
+        drop(turn);
+        let began = Instant::now();
+        for _ in 0..10 {
+            drop(pacer.turn().await);
+        }
+        assert_eq!(began.elapsed(), GIVE_WAY);
     }
 
     #[tokio::test(start_paused = true)]

@@ -161,8 +161,9 @@ impl State {
 
     /// Whether a placement was reported before a recovery, and not since. Its runner may have given it up.
     fn is_unconfirmed(&self, placement: &Placement) -> bool {
-        let acts = placement.role == PlacementRole::Active && self.shall_run(placement);
-        self.is_v2() && placement.reporter == 0 && placement.reported > 0 && acts
+        // The lookups come last, because every session that opens checks all placements of its container.
+        let acts = || placement.role == PlacementRole::Active && self.shall_run(placement);
+        placement.reporter == 0 && placement.reported > 0 && self.is_v2() && acts()
     }
 
     /// A `Pending` report for each unconfirmed placement of a container that is not among those that its runner `holds`. A
