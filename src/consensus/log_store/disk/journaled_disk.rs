@@ -249,6 +249,7 @@ impl LogDisk for JournaledDisk {
     }
 
     fn tick(&self) -> io::Result<()> {
+        self.sled.tick()?;
         let has_unsynced = lock(&self.staged)
             .as_ref()
             .is_some_and(|staged| staged.unsynced.bytes > 0);

@@ -77,7 +77,7 @@ pub trait LogDisk: Send + Sync + 'static {
     fn enable_journal(&self) {}
 
     /// Called about once a second. The disk starts to write the changes that it holds in memory, so that those which no `sync`
-    /// follows, such as removals, take effect too.
+    /// follows, such as removals, take effect too. It returns an error if such a background write has failed.
     fn tick(&self) -> io::Result<()> {
         Ok(())
     }

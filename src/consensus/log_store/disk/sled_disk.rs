@@ -220,6 +220,11 @@ impl LogDisk for SledDisk {
     fn write_mark(&self, mark: &[u8]) -> io::Result<()> {
         self.watermark().write(mark)
     }
+
+    /// Reports an error of sled's background writes. Sled never recovers from one, but would return it only from the next write.
+    fn tick(&self) -> io::Result<()> {
+        guard(|| self.db.context.global_error())
+    }
 }
 
 /// Calls into sled; a panic becomes an error.

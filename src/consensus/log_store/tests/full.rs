@@ -101,3 +101,30 @@ async fn a_full_disk_stops_the_log_with_full_rows() {
 async fn a_full_disk_stops_the_log_with_small_rows() {
     fill(7, 900).await;
 }
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn a_failed_background_write_is_reported_without_another_write() {
+    use crate::consensus::log_store::disk::{JournaledDisk, LogDisk};
+
+    let small = SmallDisk::mount(40);
+    // The destructor of a failed database may hang.
+    let disk = std::mem::ManuallyDrop::new(JournaledDisk::open(&small.0.path().join("log")).unwrap());
+    disk.sync().unwrap();
+    disk.tick().unwrap();
+    std::fs::write(small.0.path().join("filler"), vec![1; 40 << 20]).unwrap_err();
+    // This is more than the file's preallocated space, and stays in sled's buffer until its next flush.
+    disk.put(b"row", &vec![1; 512 << 10]).unwrap();
+    let start = Instant::now();
+    let error = loop {
+        if let Err(error) = disk.tick() {
+            break error;
+        }
+        assert!(
+            start.elapsed() < Duration::from_secs(30),
+            "the error was not reported"
+        );
+        std::thread::sleep(Duration::from_millis(20));
+    };
+    assert!(error.to_string().contains("No space left"), "{error}");
+}
