@@ -35,6 +35,8 @@ const TRIED: usize = 4;
 /// The time between two checks of whether a connection may stay open.
 const CHECK: Duration = Duration::from_millis(500);
 
+const CUT_OFF: &str = "this manager is cut off from the cluster, so try another one";
+
 /// Why a call got no response from a replica.
 #[derive(Debug)]
 pub(super) enum ForwardError {
@@ -176,6 +178,9 @@ impl Call {
         loop {
             let state = Arc::clone(&gateway.deps.consensus.objects());
             let agent = self.still_allowed(&state)?;
+            if gateway.deps.streams.is_cut_off() {
+                return Err(unavailable(CUT_OFF).into());
+            }
             // During a rollout, a generation that relies on the gateway's tokens takes no anonymous calls.
             let is_public = |spec: &Arc<AgentSpec>| state.is_public(spec) || spec.runs_as(&agent.spec);
             let has_credential = self.caller.has_credential_for(&state, &agent.spec);
@@ -312,7 +317,12 @@ impl Call {
     ) -> Result<Pooled, ProxyError> {
         let lost = || ProxyError::NoStream("this manager is stopping".into());
         let (streams, to) = (self.gateway.deps.streams.clone(), destination.clone());
-        let opened = async move { streams.connect(&to, StreamService::Gateway).await };
+        let opened = async move {
+            tokio::select! {
+                opened = streams.connect(&to, StreamService::Gateway) => opened,
+                () = streams.cut_off() => Err(ProxyError::NoStream(CUT_OFF.into())),
+            }
+        };
         let stream = match self.gateway.on_manager(opened).await.ok_or_else(lost)? {
             // Connections that other callers have left idle take the room. The next attempt finds it free.
             Err(ProxyError::Full(why)) if self.gateway.pool.close_idle(id) => Err(ProxyError::NoStream(why)),
@@ -355,6 +365,7 @@ impl Call {
             agent.desired != Desired::Paused
                 && caller.may_call(state, &agent.spec)
                 && !destination.is_superseded(state)
+                && !streams.is_cut_off()
                 && (stays || may_finish())
                 && !(on_stop == OnStop::Cut && is_moving())
         };

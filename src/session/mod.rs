@@ -209,6 +209,8 @@ impl SessionServer {
         tasks.spawn_boxed(fan_out(core.clone()));
         let maintaining = core.streams.tails().clone().maintain(core.consensus.clone());
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(maintaining));
+        let watching = core.streams.clone().watch_isolation();
+        tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(watching));
         let spreading = connection::rebalance::run(core.clone(), peers.clone());
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(spreading));
         tasks.spawn_boxed(count_heartbeats(core.clone(), fan_in));

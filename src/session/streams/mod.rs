@@ -26,7 +26,10 @@ mod measure;
 pub(super) mod proxy;
 mod slot;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -66,6 +69,8 @@ pub struct Streams {
     /// The calls that this manager makes or relays.
     calls: TaskTracker,
     draining: CancellationToken,
+    /// Whether this manager was cut off at the last check.
+    was_cut_off: AtomicBool,
 }
 
 impl Streams {
@@ -80,6 +85,7 @@ impl Streams {
             detached: Detached::default(),
             calls: TaskTracker::new(),
             draining: CancellationToken::new(),
+            was_cut_off: AtomicBool::new(false),
         });
         peers.take(ConnectionKind::STREAMS, &streams, Self::serve);
         streams

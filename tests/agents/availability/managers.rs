@@ -101,3 +101,36 @@ async fn a_manager_that_reaches_nobody_fails_its_health_check() {
         .for_each(|at| site.stage.cluster.signal(*at, Signal::SIGCONT));
     site.until_status(alone, "/_healthz", Some(200)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_that_is_cut_off_fails_its_calls_and_serves_again_afterwards() {
+    let mut site = Site::start().await;
+    site.deploy("shop", "socket", json!({"on_disconnect": "at_least_once"}))
+        .await;
+    let alone = site.holder().await;
+    site.until_status(alone, "/shop/", Some(200)).await;
+    let held = tokio::spawn(site.post(alone, "/shop/hold/0").send());
+    site.until_held("0").await;
+    let signal_others = |site: &mut Site, signal| {
+        site.stage.processes[0].signal(signal);
+        for at in [(alone + 1) % 3, (alone + 2) % 3] {
+            site.stage.cluster.signal(at, signal);
+        }
+    };
+
+    signal_others(&mut site, Signal::SIGSTOP);
+    let late = site
+        .http
+        .get(site.url(alone, "/shop/"))
+        .bearer_auth(&site.token)
+        .send()
+        .await;
+    let held = held.await.unwrap();
+    signal_others(&mut site, Signal::SIGCONT);
+    assert_eq!(held.unwrap().status(), 504);
+    let late = late.unwrap();
+    assert_eq!(late.status(), 503);
+    let text = late.text().await.unwrap();
+    assert!(text.contains("cut off from the cluster"), "{text}");
+    site.until_status(alone, "/shop/", Some(200)).await;
+}
