@@ -254,10 +254,10 @@ impl Cluster {
         self.nodes.iter().map(url).collect()
     }
 
-    /// Waits up to `limit` until the application is served, if the run has one.
+    /// Waits up to `limit` until the application is served and all its replicas run, if the run has one.
     pub async fn await_service(&self, limit: Duration) {
         if self.service {
-            self.streaks.await_service(&crate::service::AGENTS, limit).await;
+            self.streaks.await_recovery(&crate::service::AGENTS, limit).await;
         }
     }
 

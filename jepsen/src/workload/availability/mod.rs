@@ -104,8 +104,8 @@ impl Callers {
     }
 }
 
-/// Reads whether all replicas of an agent are reported as running, from each manager in turn.
-async fn read_status(client: &mut WorkloadClient, agent: &str) {
+/// Reads whether all replicas of an agent are reported as running, from each manager in turn. Returns `None` if the read failed.
+async fn read_status(client: &mut WorkloadClient, agent: &str) -> Option<bool> {
     client.turn_to_next();
     let api = client.manager().api.clone();
     let read = async {
@@ -114,7 +114,8 @@ async fn read_status(client: &mut WorkloadClient, agent: &str) {
             Err(error) => Outcome::of_read(&error),
         }
     };
-    client.call(Ask::new("status", agent, Value::Null), read).await;
+    let outcome = client.call(Ask::new("status", agent, Value::Null), read).await;
+    outcome.value?.as_bool()
 }
 
 async fn serve(ctx: &WorkloadContext) -> Result<()> {
@@ -149,7 +150,9 @@ async fn serve(ctx: &WorkloadContext) -> Result<()> {
     let reads = AGENTS.map(|agent| async move {
         let mut client = WorkloadClient::new(ctx, NAME, managers, 0);
         while ctx.stop.run_until_cancelled(sleep(BETWEEN_READS)).await.is_some() {
-            read_status(&mut client, agent).await;
+            if let Some(is_running) = read_status(&mut client, agent).await {
+                ctx.streaks.note_status(agent, is_running);
+            }
         }
     });
     tokio::select! {

@@ -14,17 +14,39 @@ type Series = BTreeMap<(&'static str, usize), Option<(Instant, Instant)>>;
 
 /// The latest results of the clients.
 #[derive(Debug, Default)]
-pub struct Streaks(Mutex<Series>);
+pub struct Streaks {
+    calls: Mutex<Series>,
+    /// Whether each agent was last reported as running.
+    statuses: Mutex<BTreeMap<&'static str, bool>>,
+}
 
 impl Streaks {
     fn lock(&self) -> MutexGuard<'_, Series> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn note(&self, agent: &'static str, client: usize, succeeded: bool) {
         let (mut all, now) = (self.lock(), Instant::now());
         let series = all.entry((agent, client)).or_default();
         *series = succeeded.then(|| (series.map_or(now, |(first, _)| first), now));
+    }
+
+    fn statuses(&self) -> MutexGuard<'_, BTreeMap<&'static str, bool>> {
+        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_status(&self, agent: &'static str, is_running: bool) {
+        self.statuses().insert(agent, is_running);
+    }
+
+    /// Like [`Self::await_service`], but within the same limit also waits until all replicas run. One replica serves all calls
+    /// while the others are still waiting for their next restart.
+    pub(crate) async fn await_recovery(&self, agents: &[&str], limit: Duration) {
+        let began = Instant::now();
+        self.await_service(agents, limit).await;
+        while began.elapsed() < limit && self.statuses().values().any(|is_running| !is_running) {
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     /// Waits until all calls to `agents` have succeeded for a while, or for `limit`. The checker judges the result.
@@ -39,5 +61,27 @@ impl Streaks {
         while began.elapsed() < limit && !is_served() {
             sleep(Duration::from_millis(100)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_recovery_also_needs_the_replicas_that_no_call_needed() {
+        let (streaks, now) = (Streaks::default(), Instant::now());
+        streaks
+            .lock()
+            .insert(("site", 0), Some((now, now + 100 * STEADY)));
+        streaks.note_status("site", false);
+        let recovery = || streaks.await_recovery(&["site"], 100 * STEADY);
+        assert!(poll!(pin!(recovery())).is_pending());
+        streaks.note_status("site", true);
+        assert!(poll!(pin!(recovery())).is_ready());
     }
 }
