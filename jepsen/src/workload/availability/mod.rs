@@ -29,7 +29,11 @@ use crate::service::{self, AGENTS, BROKEN, COUNTER, SITE, SLOW_AGENTS, STREAM};
 pub const NAME: &str = "availability";
 
 /// The agent that each client calls. The counter has one client, so that its results are ordered.
-const CLIENTS: [&str; 7] = [SITE, SITE, SITE, STREAM, STREAM, STREAM, COUNTER];
+/// A client of `stream` always has a call in flight. If there were only a few, one fault could stall them all, and the agent would
+/// seem to be down.
+const CLIENTS: [&str; 13] = [
+    SITE, SITE, SITE, STREAM, STREAM, STREAM, STREAM, STREAM, STREAM, STREAM, STREAM, STREAM, COUNTER,
+];
 
 const BETWEEN_CALLS: Duration = Duration::from_millis(150);
 const BETWEEN_READS: Duration = Duration::from_millis(700);
