@@ -22,6 +22,9 @@ use crate::{
 /// The time between two checks of the caller's access, and of whether the request still exists.
 const CHECK: Duration = Duration::from_secs(1);
 
+/// How long a caller keeps waiting after this manager has found that it has no quorum.
+const WITHOUT_QUORUM: Duration = Duration::from_secs(5);
+
 /// A silent stream sends a comment this often, so that proxies keep it open.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
@@ -36,6 +39,7 @@ pub(super) struct Pending {
     number: u64,
     /// The attempt and the index of the next chunk. A caller that has joined the request expects none until it has seen one.
     expected: Option<(u32, u64)>,
+    quorum_lost_at: Option<Instant>,
 }
 
 impl Pending {
@@ -45,7 +49,24 @@ impl Pending {
             follower,
             number: accepted.number,
             expected: (!accepted.repeated).then_some((0, 0)),
+            quorum_lost_at: None,
         }
+    }
+
+    /// Waits for a change of the request, or until the next check. It fails if this manager stays without a quorum, because the
+    /// others may have a reply that it cannot receive.
+    async fn wait(&mut self) -> Result<(), Problem> {
+        let has_changed = timeout(CHECK, self.follower.changed()).await.is_ok();
+        let (gateway, now) = (&self.call.gateway, Instant::now());
+        // A manager that reaches only the leader still receives replies.
+        if has_changed || gateway.deps.streams.reaches_majority() || gateway.catch_up().await {
+            self.quorum_lost_at = None;
+        } else if self.quorum_lost_at.get_or_insert(now).elapsed() >= WITHOUT_QUORUM {
+            let detail = "this manager has lost its quorum, but the request continues: repeat it at another manager, with the \
+                          value of `Quorate-Request` as its `Idempotency-Key`";
+            return Err(Problem::new(Code::OutcomeUnknown, detail));
+        }
+        Ok(())
     }
 
     /// The reply, or `None` while the request is open.
@@ -79,7 +100,7 @@ impl Pending {
     }
 
     /// Responds with the reply's payload.
-    pub(super) async fn into_reply(self) -> Result<Response, Problem> {
+    pub(super) async fn into_reply(mut self) -> Result<Response, Problem> {
         let (began, limit) = (Instant::now(), self.call.expose.timeout());
         let reply = loop {
             if let Some(reply) = self.outcome()? {
@@ -92,7 +113,7 @@ impl Pending {
                 );
                 return Err(Problem::new(Code::NoReply, detail));
             }
-            let _ = timeout(CHECK, self.follower.changed()).await;
+            self.wait().await?;
         };
         let kind = match reply.post.form {
             _ if reply.post.payload.is_empty() => return Ok(StatusCode::NO_CONTENT.into_response()),
@@ -144,7 +165,8 @@ impl Pending {
                     return Ok((reply_event(&*self.with_payload(reply).await?), true));
                 }
                 None if began.elapsed() >= KEEP_ALIVE => return Ok((": waiting\n\n".into(), false)),
-                _ => _ = timeout(CHECK, self.follower.changed()).await,
+                None => self.wait().await?,
+                Some(_) => _ = timeout(CHECK, self.follower.changed()).await,
             }
         }
     }

@@ -24,10 +24,14 @@ impl Streams {
         if self.is_draining() {
             return Some("this manager is stopping");
         }
-        let (reached, others) = self.managers.reached();
-        let has_majority = 2 * (reached + 1) > others + 1;
-        let serves = has_majority || self.reaches_runner();
+        let serves = self.reaches_majority() || self.reaches_runner();
         (!serves).then_some("this manager reaches neither a majority of the managers nor any runner")
+    }
+
+    /// Whether this manager and those that respond to it are a majority.
+    pub(crate) fn reaches_majority(&self) -> bool {
+        let (reached, others) = self.managers.reached();
+        2 * (reached + 1) > others + 1
     }
 
     fn reaches_runner(&self) -> bool {

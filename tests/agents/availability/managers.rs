@@ -134,3 +134,33 @@ async fn a_manager_that_is_cut_off_fails_its_calls_and_serves_again_afterwards()
     assert!(text.contains("cut off from the cluster"), "{text}");
     site.until_status(alone, "/shop/", Some(200)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_without_a_quorum_ends_the_wait_for_a_key_and_keeps_the_request() {
+    let site = Site::start().await;
+    let fields = json!({"keyed": true, "expose": {"protocol": "keys"}});
+    site.stage.deploy("chat", "exec sleep 600", fields).await;
+    site.stage.running("chat").await;
+    let alone = site.holder().await;
+    let others = [(alone + 1) % 3, (alone + 2) % 3];
+    let post = site.post(alone, "/chat/alice").header("idempotency-key", "one");
+    let events = post.header("accept", "text/event-stream").send().await.unwrap();
+    assert_eq!(events.status(), 200);
+
+    for at in others {
+        site.stage.cluster.signal(at, Signal::SIGSTOP);
+    }
+    let events = events.text().await;
+    for at in others {
+        site.stage.cluster.signal(at, Signal::SIGCONT);
+    }
+    let events = events.unwrap();
+    assert!(events.contains("event: error"), "{events}");
+    assert!(events.contains("repeat it at another manager"), "{events}");
+    // Only an open request can be cancelled.
+    let cancel = site.http.delete(site.url(others[0], "/chat/alice?request=one"));
+    assert_eq!(
+        cancel.bearer_auth(&site.token).send().await.unwrap().status(),
+        204
+    );
+}
