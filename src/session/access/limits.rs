@@ -190,7 +190,7 @@ impl RunnerLimits {
     }
 
     /// Waits until what the runner causes may be proposed.
-    pub(super) async fn afford(&self, command: &Command) {
+    pub(in crate::session) async fn afford(&self, command: &Command) {
         let wait = self.lock().proposed.spend(command.bytes() as u64 + ENTRY);
         if !wait.is_zero() {
             sleep(wait).await;

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Session, SessionEnd};
 use crate::{
@@ -14,8 +14,11 @@ use crate::{
     session::{Refusal, access::limits::TooMuch, agents::desired, connection::outbox::Waiting, telemetry},
 };
 
-/// The timeout for committing a goodbye, a drain or a cut-off.
+/// The timeout for committing a drain or a cut-off, and a goodbye once this manager is stopping.
 const LEAVING: Duration = Duration::from_secs(5);
+
+/// The timeout for committing a goodbye and the reports before it. It is long because the runner exits, and cannot repeat them.
+const GOODBYE: Duration = Duration::from_secs(600);
 
 /// The most frames that are handled together.
 const TOGETHER: u64 = 256;
@@ -146,11 +149,17 @@ impl Session<'_> {
 
     /// The runner has stopped its agents; they may start elsewhere at once.
     async fn leave(&mut self) -> SessionEnd {
-        let leave = self.author.leave();
+        // New streams must not wait for a runner that has exited.
+        self.handle.streams.end();
+        let (core, leave) = (self.core, self.author.leave());
+        let stopped = async {
+            core.shutdown.cancelled().await;
+            sleep(LEAVING).await;
+        };
         // If the entry is lost, the leader detects the missing heartbeats instead.
-        match timeout(LEAVING, self.propose_after_reports(leave)).await {
-            Ok(()) => SessionEnd::Left,
-            Err(_) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
+        tokio::select! {
+            () = self.propose_after_reports(leave) => SessionEnd::Left,
+            _ = timeout(GOODBYE, stopped) => Refusal::for_now("the managers did not confirm the runner's shutdown in time").into(),
         }
     }
 }
