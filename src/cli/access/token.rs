@@ -76,7 +76,7 @@ pub enum TokenCommand {
 pub enum TokenRole {
     /// Full access, including managers and tokens
     Admin,
-    /// Manage containers, agents, configs and Docker Engines
+    /// Manage containers, agents, configs and secrets
     Operator,
     /// Read-only access, except to data that may be secret
     Viewer,

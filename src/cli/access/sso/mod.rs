@@ -117,7 +117,7 @@ pub struct AddArgs {
 enum SsoRole {
     /// Full access, including managers and tokens
     Admin,
-    /// Manage containers, agents, configs and Docker Engines
+    /// Manage containers, agents, configs and secrets
     Operator,
     /// Read-only access, except to data that may be secret
     Viewer,
