@@ -3,9 +3,9 @@
 #
 # The API is on ports 7400, 7410 and 7420 of this machine, and its certificates are valid for 127.0.0.1. To connect:
 #
-#   docker compose cp init:/bundle ./bundle
+#   docker compose cp init:/bundle ./bootstrap
 #   export QUORATE_ENDPOINT=127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
-#   export QUORATE_CA=$PWD/bundle/ca.pem QUORATE_TOKEN_FILE=$PWD/bundle/admin.token
+#   export QUORATE_CA=$PWD/bootstrap/ca.pem QUORATE_TOKEN_FILE=$PWD/bootstrap/admin.token
 #   quorate cluster status
 #
 # The gateways are at http://127.0.0.1:7404, 7414 and 7424. They use plain HTTP, so publish them only on the loopback address.
