@@ -10,7 +10,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{BoxedStream, Dial, LocalNode, Members, MembershipStatus, io_error};
+use super::{BoxedStream, Dial, LocalNode, Members, MembershipStatus, io_error, reachability::Reachability};
 use crate::{
     model::{ManagerId, Mismatch, PeerInfo, Versions},
     wire,
@@ -102,6 +102,7 @@ pub enum Welcome {
 pub(super) struct Dialer {
     pub dial: Arc<dyn Dial>,
     pub me: LocalNode,
+    pub reachable: Arc<Reachability>,
     /// Weak, as consensus holds the peers itself.
     members: Arc<OnceLock<Weak<dyn Members>>>,
 }
@@ -116,8 +117,12 @@ impl fmt::Debug for Dialer {
 
 impl Dialer {
     pub fn new(dial: Arc<dyn Dial>, me: LocalNode) -> Self {
-        let members = Arc::default();
-        Self { dial, me, members }
+        Self {
+            dial,
+            me,
+            reachable: Arc::default(),
+            members: Arc::default(),
+        }
     }
 
     pub fn set_members<T: Members>(&self, members: &Arc<T>) {
@@ -172,6 +177,10 @@ impl Dialer {
                 format!("manager {target} responded with protocol version {version}, which was not offered"),
             )),
             Some(Welcome::Open { incarnation, .. }) if expected.is_none_or(|e| e == incarnation) => {
+                // `JOIN` does not count: removed managers may use it, and the responder may not be `target`.
+                if lane != ConnectionKind::JOIN {
+                    self.reachable.set(target, true);
+                }
                 Ok((stream, incarnation))
             }
             Some(Welcome::Open { .. }) => Err(io::Error::new(

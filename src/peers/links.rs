@@ -75,7 +75,7 @@ impl Links {
             .collect()
     }
 
-    /// Keeps the links to what `members` names open, and forgets all others.
+    /// Pings the managers in `members`, which keeps their links open and their reachability current. Drops all other links.
     pub async fn keep_open(&self, members: impl Fn() -> BTreeMap<ManagerId, Member>) {
         loop {
             let mut others = members();
@@ -85,8 +85,11 @@ impl Links {
                 .iter()
                 .map(|(id, member)| {
                     let link = self.to(*id, member);
-                    // What is answered does not matter: a question dials, and notices silence.
-                    async move { link.look(SILENT).await }
+                    async move {
+                        // The ping opens the connection if necessary. The version is known only if it was answered.
+                        link.look(SILENT).await;
+                        self.dialer.reachable.set(*id, link.version().is_some());
+                    }
                 })
                 .collect();
             while looks.next().await.is_some() {}

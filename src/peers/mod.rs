@@ -21,6 +21,7 @@ mod golden_tests;
 mod hello;
 mod link;
 mod links;
+mod reachability;
 mod request;
 mod serve;
 mod services;
@@ -377,6 +378,13 @@ impl Peers {
         let trips = self.shared.control.round_trips();
         let others = self.others().into_keys();
         others.map(|id| (id, trips.get(&id).copied())).collect()
+    }
+
+    /// The number of other managers that are reachable, and the number of all other managers.
+    pub(crate) fn reached(&self) -> (usize, usize) {
+        let (others, reachable) = (self.others(), &self.shared.dialer.reachable);
+        let reached = others.keys().filter(|id| reachable.contains(**id));
+        (reached.count(), others.len())
     }
 
     /// The last version that each other manager speaks, as it said a moment ago.

@@ -172,6 +172,22 @@ async fn every_other_manager_is_asked_and_who_does_not_answer_is_named() {
     assert_eq!((found.answered, found.unanswered), ([(3, 10)].into(), vec![2]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_manager_is_reachable_from_its_first_connection_until_a_ping_fails() {
+    let net = Net::default();
+    let managers = three(&net);
+    let peers = &managers[0].peers;
+    peers.incarnation_at(2, &member(2).info).await.unwrap();
+    assert_eq!(peers.reached(), (0, 2));
+    peers.ask_others(&Double(4), SOON).await;
+    assert_eq!(peers.reached(), (2, 2));
+
+    net.0.lock().unwrap().remove("peer-2");
+    let first_pings = tokio::time::timeout(Duration::from_millis(1), peers.keep_open());
+    first_pings.await.unwrap_err();
+    assert_eq!(peers.reached(), (1, 2));
+}
+
 #[tokio::test]
 async fn many_questions_share_a_connection_and_each_gets_its_own_answer() {
     let net = Net::default();

@@ -126,8 +126,7 @@ impl Managers {
 
     /// The number of other managers that respond, and the number of all other managers.
     pub(super) fn reached(&self) -> (usize, usize) {
-        let trips = self.peers.round_trips();
-        (trips.values().flatten().count(), trips.len())
+        self.peers.reached()
     }
 
     fn is_member(&self, id: ManagerId) -> bool {

@@ -164,3 +164,19 @@ async fn a_manager_without_a_quorum_ends_the_wait_for_a_key_and_keeps_the_reques
         204
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manager_passes_its_health_check_as_soon_as_it_serves_reads() {
+    let mut site = Site::without_runner(Cluster::of(3)).await;
+    for at in 0..3 {
+        assert_eq!(site.get(at, "/_healthz").await, Some(200), "new manager {at}");
+    }
+    let follower = (site.stage.cluster.leader().await + 1) % 3;
+    site.stage.cluster.kill(follower);
+    site.stage.cluster.restart(follower);
+    site.stage.cluster.serving().await;
+    assert_eq!(site.get(follower, "/_healthz").await, Some(200));
+    site.stage.cluster.terminate(follower).await;
+    let log = site.stage.cluster.log(follower);
+    assert!(log.contains("calls in flight get up to 120s"), "{log}");
+}

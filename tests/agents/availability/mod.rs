@@ -25,8 +25,13 @@ impl Site {
     }
 
     async fn of(managers: Setup) -> Self {
-        let mut stage = Stage::without_docker(managers.with_gateways()).await;
-        stage.add_process("box").await;
+        let mut site = Self::without_runner(managers).await;
+        site.stage.add_process("box").await;
+        site
+    }
+
+    async fn without_runner(managers: Setup) -> Self {
+        let stage = Stage::without_docker(managers.with_gateways()).await;
         let token = stage.ok("token create caller --agent *").await.trim().to_owned();
         let http = reqwest::Client::builder()
             .no_proxy()
