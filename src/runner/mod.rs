@@ -117,6 +117,7 @@ pub async fn run_with_shim(
     let mut runner = Runner::new(&config, shim, &held).inspect_err(|error| last_words.say(error))?;
     let _reaper = runner.facilities.spawner.reaper();
     let _export = runner.facilities.export.start();
+    runner.shutdown = shutdown.clone();
     let leaving = ShutdownDrain::after(
         shutdown,
         config.drain_on_stop,
@@ -132,6 +133,9 @@ pub async fn run_with_shim(
         supervisor.stop_all_within(GRACE).await;
     }
     runner.facilities.dirs.release();
+    if end.is_ok() {
+        connection::last_session::report_results(&mut runner).await;
+    }
     runner.facilities.export.flushed(LAST_EXPORT).await;
     end
 }
@@ -175,6 +179,10 @@ struct Runner {
     seq: u64,
     /// Cancelled once it is to have its container drained.
     drains: CancellationToken,
+    /// Cancelled by the signal to shut down, before any drain.
+    shutdown: CancellationToken,
+    /// Whether a manager has confirmed the goodbye.
+    has_left: bool,
     streams: StreamConnections,
     /// Offers the Docker Engine, once for each container record.
     engine_offer: Option<AbortOnDropHandle<()>>,
@@ -244,6 +252,8 @@ impl Runner {
             refusals: 0,
             seq: 0,
             drains: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
+            has_left: false,
             streams: StreamConnections::default(),
             engine_offer: None,
         })
@@ -383,6 +393,7 @@ impl Runner {
             reports: self.reports.clone(),
             hurry: CancellationToken::new(),
             exiting: CancellationToken::new(),
+            shutdown: self.shutdown.clone(),
         });
         self.supervisor = Some(supervisor.await);
     }

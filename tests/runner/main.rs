@@ -12,6 +12,7 @@ mod removed;
 mod scripted;
 mod sessions;
 mod shim;
+mod shutdown;
 mod strangers;
 #[path = "../support/mod.rs"]
 mod support;

@@ -116,7 +116,7 @@ impl Running {
     pub async fn stop(self, mut peer: Peer) {
         self.shutdown.cancel();
         peer.goodbye().await;
-        drop(peer);
+        peer.writer.close().await.unwrap();
         self.end().await.unwrap();
     }
 
@@ -140,10 +140,16 @@ pub struct Scene {
 
 impl Scene {
     pub async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
+    pub async fn start_with(configure: impl FnOnce(&mut RunnerConfig)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::new();
         let manager = cluster.manager().await;
-        let runner = Running::start(cluster.config(dir.path(), &[&manager]));
+        let mut config = cluster.config(dir.path(), &[&manager]);
+        configure(&mut config);
+        let runner = Running::start(config);
         let enrolled = cluster.enroll(&manager).await;
         Self {
             dir,

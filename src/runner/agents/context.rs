@@ -162,4 +162,6 @@ pub(in crate::runner) struct AgentContext {
     pub hurry: CancellationToken,
     /// Cancelled when the runner begins to exit, some seconds before `hurry`.
     pub exiting: CancellationToken,
+    /// Cancelled by the signal to shut down. A drain may come between it and `exiting`.
+    pub shutdown: CancellationToken,
 }

@@ -143,9 +143,12 @@ impl Actor {
     pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let dirs = &self.context.facilities.dirs;
         let (home, log) = (dirs.home(self.id), dirs.log(self.id));
+        let shutdown = self.context.shutdown.clone();
         blocking(
             move || match ShimExit::read(&home).or(keeper.map(ShimExit::Status)) {
-                Some(ShimExit::Status(status)) => ProcessEnd::Itself {
+                // An init system may signal all of the runner's processes at once. That interrupts the program, as a stop does.
+                Some(ShimExit::Terminated(_)) if shutdown.is_cancelled() => ProcessEnd::Interrupted,
+                Some(ShimExit::Status(status) | ShimExit::Terminated(status)) => ProcessEnd::Itself {
                     code: exit_code(status),
                     words: ending(status, last_words(&log).as_deref()),
                 },

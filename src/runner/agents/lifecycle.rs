@@ -50,6 +50,8 @@ pub(in crate::runner) enum ProcessEnd {
     Abandoned,
     /// It was stopped because no manager renewed its lease.
     LeaseExpired,
+    /// It received SIGTERM together with its runner.
+    Interrupted,
 }
 
 /// How a placement got its process.
@@ -59,6 +61,7 @@ pub(in crate::runner) enum Origin {
     TakenUp,
     AfterLease,
     AfterRunnerLoss,
+    AfterInterruption,
 }
 
 impl Origin {
@@ -69,6 +72,7 @@ impl Origin {
             Self::TakenUp => Some("reattached after its runner restarted"),
             Self::AfterLease => Some("restarted because no manager renewed its lease in time"),
             Self::AfterRunnerLoss => Some("restarted after its runner was down"),
+            Self::AfterInterruption => Some("restarted after it received SIGTERM together with its runner"),
         }
     }
 }
@@ -367,7 +371,9 @@ impl Lifecycle<'_> {
         self.report(AgentState::Stopping, why.into());
         let policy = self.stop_policy();
         let requested = self.process.request(Request::Stop(policy));
-        if !requested {
+        // The request fails if the shim is from an older release, or has just exited.
+        let needs_signal = !requested && self.recorded_exit().await.is_none();
+        if needs_signal {
             self.process.signal(policy.signal);
         }
         let exited = tokio::select! {
@@ -379,12 +385,16 @@ impl Lifecycle<'_> {
         if !exited {
             let _ = self.process.kill().await;
         }
-        let home = self.actor.context.facilities.dirs.home(self.actor.id);
-        match blocking(move || ShimExit::read(&home)).await {
+        match self.recorded_exit().await {
             // After a plain signal the status may be the program's answer to it.
-            Some(ShimExit::Status(_)) if requested => Some(self.ended(None).await),
+            Some(ShimExit::Status(_)) if !needs_signal => Some(self.ended(None).await),
             _ => None,
         }
+    }
+
+    async fn recorded_exit(&self) -> Option<ShimExit> {
+        let home = self.actor.context.facilities.dirs.home(self.actor.id);
+        blocking(move || ShimExit::read(&home)).await
     }
 
     pub(super) fn stop_policy(&self) -> StopPolicy {

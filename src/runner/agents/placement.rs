@@ -124,7 +124,7 @@ pub(in crate::runner) struct Actor {
 }
 
 impl Actor {
-    /// Carries out orders until nobody can give one any more; then nothing runs and the placement is forgotten. `before`
+    /// Carries out orders until their channel closes and the process has stopped. `before`
     /// are earlier tasks of the same replica, which may still be stopping its process.
     pub(in crate::runner) async fn run(
         self,
@@ -154,7 +154,10 @@ impl Actor {
             self.context.facilities.clone().vacate(self.id).await;
         }
         self.context.facilities.tails.release(self.id);
-        self.context.reports.forget(self.id);
+        // At an exit, keep a result for the session to send before the goodbye. Otherwise a finished job would run again.
+        if !(self.context.exiting.is_cancelled() && self.context.reports.has_result(self.id)) {
+            self.context.reports.forget(self.id);
+        }
     }
 
     /// Stays with what an earlier start of the runner has left until it has ended; gives how, and its restarts.
@@ -224,12 +227,13 @@ impl Actor {
             origin = match end {
                 ProcessEnd::LeaseExpired => Origin::AfterLease,
                 ProcessEnd::Abandoned => Origin::AfterRunnerLoss,
+                ProcessEnd::Interrupted => Origin::AfterInterruption,
                 _ => Origin::Started,
             };
             let (code, words) = match end {
                 ProcessEnd::Ordered => return,
                 // No restart is counted: that would fail a roll-out, and the spec is not at fault.
-                ProcessEnd::Abandoned | ProcessEnd::LeaseExpired => continue,
+                ProcessEnd::Abandoned | ProcessEnd::LeaseExpired | ProcessEnd::Interrupted => continue,
                 ProcessEnd::Itself { code, words } => (code, words),
             };
             if !self.latest(order).spec.restarts_after(code == 0) {

@@ -87,13 +87,24 @@ impl Link {
         }
     }
 
-    /// Says that nothing follows, and waits until the manager has taken note of it by closing too.
-    pub(in crate::runner) async fn close(mut self) {
-        if timeout(WRITE, self.writer.close()).await.is_ok() {
-            let drained = async { while let Ok(Some(_)) = self.reader.read::<FromManager>().await {} };
-            // The manager notices the end of the session by itself, only later.
-            let _ = timeout(ANSWER, drained).await;
-        }
+    /// Closes the connection after a goodbye. The manager confirms the goodbye by closing its side cleanly, without a refusal.
+    pub(in crate::runner) async fn close(mut self) -> Result<(), SessionError> {
+        let confirmed = async {
+            // This fails if the manager has already closed the connection, and reading shows how it did.
+            let _ = self.writer.close().await;
+            while let Some(frame) = self.reader.read().await? {
+                if let FromManager::Refused { reason, .. } = frame {
+                    // A final refusal would turn a requested shutdown into a failure.
+                    return Err(SessionError::Refused { reason, retry: true });
+                }
+            }
+            Ok(())
+        };
+        let silent = SessionError::Silent {
+            what: "confirm the shutdown",
+            after: ANSWER,
+        };
+        timeout(ANSWER, confirmed).await.map_err(|_| silent)?
     }
 }
 

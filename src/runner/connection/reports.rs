@@ -58,6 +58,14 @@ impl Reports {
         });
     }
 
+    /// Whether a placement's latest report has a final exit code.
+    pub(in crate::runner) fn has_result(&self, placement: PlacementId) -> bool {
+        let latest = self.latest.borrow();
+        latest
+            .get(&placement)
+            .is_some_and(|report| report.exit_code.is_some())
+    }
+
     /// Forgets a placement.
     pub(in crate::runner) fn forget(&self, placement: PlacementId) {
         self.latest

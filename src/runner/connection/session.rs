@@ -174,8 +174,18 @@ impl<'a> Session<'a> {
             let _ = stopping.await;
         }
         end?;
+        self.leave().await
+    }
+
+    /// Sends the remaining reports and the goodbye, and waits until the manager has committed them.
+    pub(super) async fn leave(mut self) -> Result<(), SessionError> {
+        self.tell()?;
+        while self.told.more {
+            self.tell()?;
+        }
         self.link.send(&FromRunner::Goodbye).await?;
-        self.link.close().await;
+        self.link.close().await?;
+        self.runner.has_left = true;
         Ok(())
     }
 
@@ -223,12 +233,16 @@ impl<'a> Session<'a> {
                 }
                 () = drains.cancelled(), if !asked_for_drain => {
                     asked_for_drain = true;
-                    self.link.push(&FromRunner::Drain)?;
+                    self.request_drain()?;
                 }
                 () = shutdown.cancelled(), if self.stopping.is_none() => self.begin_to_stop(),
                 () = stopped(&mut self.stopping) => return Ok(()),
             }
         }
+    }
+
+    pub(super) fn request_drain(&mut self) -> Result<(), SessionError> {
+        self.link.push(&FromRunner::Drain)
     }
 
     /// Heartbeats go on while agents use their grace: managers must not take the container for lost.

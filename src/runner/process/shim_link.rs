@@ -45,6 +45,8 @@ const ANSWER: Duration = Duration::from_secs(2);
 pub(in crate::runner) enum ShimExit {
     /// The program exited with this status.
     Status(ExitStatus),
+    /// The same, after the shim received SIGTERM.
+    Terminated(ExitStatus),
     /// The shim stopped the program because the lease expired, no runner connected, or the runner requested it.
     Abandoned,
     /// The shim could not start the program, for this reason.
@@ -57,6 +59,7 @@ impl ShimExit {
         // Without it a runner takes the shim for killed.
         let _ = match self {
             Self::Status(status) => writeln!(io::stderr(), "{}", status.into_raw()),
+            Self::Terminated(status) => writeln!(io::stderr(), "terminated {}", status.into_raw()),
             Self::Abandoned => writeln!(io::stderr(), "abandoned"),
             Self::Failed(why) => writeln!(io::stderr(), "{why}"),
         };
@@ -67,10 +70,14 @@ impl ShimExit {
         match fs::read_to_string(home.join(ENDING)).ok()?.trim() {
             "" => None,
             "abandoned" => Some(Self::Abandoned),
-            text => Some(text.parse().map_or_else(
-                |_| Self::Failed(text.into()),
-                |raw| Self::Status(ExitStatus::from_raw(raw)),
-            )),
+            text => {
+                let status = |raw: &str| raw.parse().ok().map(ExitStatus::from_raw);
+                let exit = match text.strip_prefix("terminated ") {
+                    Some(raw) => status(raw).map(Self::Terminated),
+                    None => status(text).map(Self::Status),
+                };
+                exit.or_else(|| Some(Self::Failed(text.into())))
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Jobs, and what a process finds when it starts.
 
-use quorate::model::AgentState;
+use nix::sys::signal::Signal;
+use quorate::{client::types::AgentView, model::AgentState};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -247,4 +248,32 @@ async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
                 >= 2
         })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_job_keeps_its_result_when_its_runner_stops_and_its_manager_dies() {
+    let mut stage = Stage::with_processes(&["a"]).await;
+    let [runs, done] = ["runs", "done"].map(|name| stage.cluster.dir.path().join(name));
+    // The main process exits at once. Its child delays the report, so the runner shuts down in between.
+    let script = format!(
+        "echo run >> {}; (trap '' TERM; while kill -0 $$; do sleep 0.05; done; touch {}; sleep 2) & exit 0",
+        runs.display(),
+        done.display()
+    );
+    let manager = stage.client.container("a").await.unwrap().manager.unwrap() as usize - 1;
+    stage.deploy("invoice", &script, json!({"kind": "job"})).await;
+    let cluster = &stage.cluster;
+    cluster
+        .eventually("the job has exited", async || done.exists())
+        .await;
+    let mut runner = stage.processes.remove(0);
+    runner.signal(Signal::SIGTERM);
+    stage.cluster.kill(manager);
+    assert!(runner.wait().success(), "{}", runner.log());
+    assert!(!runner.log().contains("no manager confirmed"), "{}", runner.log());
+
+    stage.add_process("b").await;
+    let has_result = |job: &AgentView| job.replicas.iter().any(|one| one.exit_code == Some(0));
+    stage.until("invoice", has_result).await;
+    assert_eq!(std::fs::read_to_string(runs).unwrap(), "run\n");
 }

@@ -75,6 +75,8 @@ pub(super) struct Progress {
     policy: StopPolicy,
     /// Whether the loop has reacted to the exit of the main process.
     exit_handled: bool,
+    /// Whether the shim received SIGTERM while the main process was running.
+    is_terminated: bool,
     /// Signals that wait for a handler.
     held: Vec<Signal>,
 }
@@ -235,7 +237,9 @@ impl Shim {
     }
 
     fn handle_signal(&mut self, info: &siginfo) -> Result<(), Cause> {
-        match Signal::try_from(info.ssi_signo.cast_signed()) {
+        let signal = Signal::try_from(info.ssi_signo.cast_signed());
+        self.progress.is_terminated |= signal == Ok(Signal::SIGTERM) && self.ended.is_none();
+        match signal {
             Ok(END_ALL) if info.ssi_pid.cast_signed() == self.runner.as_raw() => {
                 // An expired lease or a queued request explains the kill better.
                 self.reap();
@@ -284,7 +288,11 @@ impl Shim {
             } else {
                 ""
             };
-            return (ShimExit::Status(status), exit + rest);
+            let outcome = match self.progress.is_terminated {
+                true => ShimExit::Terminated(status),
+                false => ShimExit::Status(status),
+            };
+            return (outcome, exit + rest);
         }
         let stopped = match self.progress.phase {
             Phase::Stopping(cause) => Some(cause),

@@ -17,7 +17,7 @@ use crate::{
 /// The timeout for committing a drain or a cut-off, and a goodbye once this manager is stopping.
 const LEAVING: Duration = Duration::from_secs(5);
 
-/// The timeout for committing a goodbye and the reports before it. It is long because the runner exits, and cannot repeat them.
+/// The timeout for committing a goodbye and the reports before it. It is long because the runner gives up within seconds.
 const GOODBYE: Duration = Duration::from_secs(600);
 
 /// The most frames that are handled together.
