@@ -381,6 +381,7 @@ impl Peers {
     }
 
     /// The number of other managers that are reachable, and the number of all other managers.
+    #[cfg_attr(not(feature = "program"), allow(dead_code))]
     pub(crate) fn reached(&self) -> (usize, usize) {
         let (others, reachable) = (self.others(), &self.shared.dialer.reachable);
         let reached = others.keys().filter(|id| reachable.contains(**id));
