@@ -434,19 +434,4 @@ impl Runner {
             self.engine_offer.replace(AbortOnDropHandle::new(offer));
         }
     }
-
-    /// Keeps a fresh certificate and gives how long until the next one.
-    fn renewed(
-        &mut self,
-        container: ContainerId,
-        ca: &str,
-        chain: String,
-        key: String,
-    ) -> Result<Duration, SessionError> {
-        let identity = Identity::keep(&self.dir, container, ca, chain, key)?;
-        tracing::info!(%container, "renewed the certificate");
-        let next = identity.renew_in();
-        self.identity = Some(identity);
-        Ok(next)
-    }
 }

@@ -4,6 +4,8 @@
 //! the link, and the loop for nothing: a manager that takes nothing delays no acknowledgement, and is left in time. Agents
 //! do not end with a session; only exclusive ones end, with their lease.
 
+mod leaving;
+
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
@@ -14,6 +16,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::leaving::stopped;
 use super::{
     link::{AHEAD, Link, dial},
     list::{IncomingList, ListUpdate},
@@ -26,7 +29,7 @@ use crate::{
         session::{DETACHED_VERSION, FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
     },
     runner::{
-        GRACE, Runner,
+        Runner,
         access::{
             ca_cross_check::CaCrossCheck,
             identity::Identity,
@@ -40,14 +43,10 @@ use crate::{
         streams::connections::Dialer,
     },
     security,
-    task::spawn_boxed,
 };
 
 /// Heartbeats that wait for their acknowledgement; more than come within any patience.
 const MAX_WAITING: usize = 64;
-
-/// How long a runner that stops waits for the upload of its agents' last output.
-const LAST_OUTPUT: Duration = Duration::from_millis(500);
 
 /// A session that is open.
 pub(in crate::runner) struct Session<'a> {
@@ -177,18 +176,6 @@ impl<'a> Session<'a> {
         self.leave().await
     }
 
-    /// Sends the remaining reports and the goodbye, and waits until the manager has committed them.
-    pub(super) async fn leave(mut self) -> Result<(), SessionError> {
-        self.tell()?;
-        while self.told.more {
-            self.tell()?;
-        }
-        self.link.send(&FromRunner::Goodbye).await?;
-        self.link.close().await?;
-        self.runner.has_left = true;
-        Ok(())
-    }
-
     async fn serve_until_over(&mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
         // The first heartbeat goes at once: exclusive agents wait for its acknowledgement.
         let mut beat_at = Instant::now();
@@ -241,22 +228,6 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(super) fn request_drain(&mut self) -> Result<(), SessionError> {
-        self.link.push(&FromRunner::Drain)
-    }
-
-    /// Heartbeats go on while agents use their grace: managers must not take the container for lost.
-    fn begin_to_stop(&mut self) {
-        if let Some(mut supervisor) = self.runner.supervisor.take() {
-            let services = self.runner.facilities.clone();
-            self.stopping = Some(spawn_boxed(async move {
-                supervisor.stop_all_within(GRACE).await;
-                let (tails, export) = (&services.tails, &services.export);
-                tokio::join!(tails.flushed(None, LAST_OUTPUT), export.flushed(LAST_OUTPUT));
-            }));
-        }
-    }
-
     fn beat(&mut self) -> Result<(), SessionError> {
         self.runner.seq += 1;
         let seq = self.runner.seq;
@@ -304,11 +275,12 @@ impl<'a> Session<'a> {
     fn keep(&mut self, issued: Issued) -> Result<(), SessionError> {
         let Issued { container, ca, chain } = issued;
         let key = self.renewal.request.key_pem.clone();
-        let next = self.runner.renewed(container, ca.pem(), chain, key)?;
-        if let Some(identity) = &self.runner.identity {
-            self.tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
-        }
-        self.renewal.kept(Instant::now() + next, &ca, self.tls.clone());
+        let identity = Identity::keep(&self.runner.dir, container, ca.pem(), chain, key)?;
+        tracing::info!(%container, "renewed the certificate");
+        let identity = self.runner.identity.insert(identity);
+        self.tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
+        self.renewal
+            .kept(Instant::now() + identity.renew_in(), &ca, self.tls.clone());
         self.link.push(&FromRunner::Renewed)
     }
 
@@ -442,16 +414,5 @@ impl<'a> Session<'a> {
         self.counted = Instant::now();
         let lapsed = |_| SessionError::Lapsed(self.fence_after);
         self.runner.lease.renew(sent, self.fence_after).map_err(lapsed)
-    }
-}
-
-/// Waits for the agents' end, once they are being stopped.
-async fn stopped(stopping: &mut Option<JoinHandle<()>>) {
-    match stopping {
-        Some(task) => {
-            let _ = task.await;
-            *stopping = None;
-        }
-        None => std::future::pending().await,
     }
 }
