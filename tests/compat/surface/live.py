@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import urlsplit
 
 from fixtures.processes import ANY_PORTS, Api, Process, archive, eventually, mock_engine, settings, upload
 
@@ -61,6 +62,15 @@ KEYED_CALLS: list[tuple[str, str, object]] = [
     ("POST", "hub/receive", {"wait_seconds": 30}),
     ("GET", "state?key=k", None),
 ]
+# An agent that serves keys over HTTP. It has a health check because it does not listen.
+CHAT = {
+    "name": "chat",
+    "keyed": True,
+    "expose": {"protocol": "keys"},
+    "health": {"kind": "exec", "command": ["/bin/true"], "interval_seconds": 1},
+    "retry": {},
+}
+GATEWAY = {"gateway.listen": "127.0.0.1:0", "gateway.plain": "true"}
 
 
 @contextmanager
@@ -99,7 +109,7 @@ def deploy(release: Release, api: Api, **more: object) -> dict[str, str]:
     api.call("POST", "agents", spec | {"env": {"OUT": str(out)}})
     lines = eventually("the agent has started", out.read_text)
     eventually("it runs", lambda: api.get(f"agents/{spec['name']}")["state"] == "running")
-    return dict(re.findall(r"^(QUORATE_\w+)=(.*)", lines, re.MULTILINE))
+    return dict(re.findall(r"^(QUORATE_\w+|OTEL_\w+|PORT)=(.*)", lines, re.MULTILINE))
 
 
 def shape(name: str, value: object) -> Iterator[tuple[str, str]]:
@@ -151,24 +161,42 @@ def local_call(env: dict[str, str], method: str, path: str, body: object) -> Ite
             yield from shape(f"{name} answer", json.load(response))
 
 
+def gateway_request(api: Api, env: dict[str, str]) -> Iterator[tuple[str, str]]:
+    """The calls of an agent that streams output to a caller of the gateway."""
+    yield from local_call(env, "GET", "self", None)
+    address = urlsplit(api.get("gateway")["listeners"][0]["url"]).netloc
+    with closing(http.client.HTTPConnection(address, timeout=60)) as caller:
+        caller.request("POST", "/chat/k", "hello", {"Authorization": f"Bearer {api.token}", "Accept": "text/event-stream"})
+        yield from local_call(env, "POST", "hub/receive", {"wait_seconds": 30})
+        number = api.get("agents/chat/state?key=k")["messages"][0]["number"]
+        yield from local_call(env, "POST", "hub/output", {"number": number, "attempt": 1, "index": 0, "chunks": ["Hel", "lo"]})
+
+
 def local_api(release: Release) -> Entries:
     entries: Entries = {}
-    with cluster(release, {}) as api:
+    with cluster(release, GATEWAY) as api:
         env = deploy(release, api)
         for call in LOCAL_CALLS:
             entries.update(local_call(env, *call))
         env = deploy(release, api, name="keyed", keyed=True)
         for call in KEYED_CALLS:
             entries.update((f"keyed {name}", kind) for name, kind in local_call(env, *call))
+        entries.update((f"gateway {name}", kind) for name, kind in gateway_request(api, deploy(release, api, **CHAT)))
     return entries
 
 
 def agent_variables(release: Release) -> Entries:
-    with cluster(release, {}) as api:
+    with ExitStack() as stack:
+        # Nothing here makes a span, so the collector need not answer.
+        collector = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        telemetry = {"telemetry.endpoint": f"http://127.0.0.1:{collector.getsockname()[1]}", "telemetry.signals": "traces"}
+        api = stack.enter_context(cluster(release, telemetry))
         env = deploy(release, api) | deploy(release, api, name="tcp", local_api="loopback")
         bundle = upload(api, archive({"file": "content"}))
         bundles = {"code": bundle, "dependencies": bundle}
         env |= deploy(release, api, name="project", bundles=bundles, checkpoint={"directory": True})
+        env |= deploy(release, api, **CHAT | {"expose": {"protocol": "http"}, "ports": [8000]})
+        env |= deploy(release, api, **CHAT | {"name": "keys"})
     # An agent gets this one only in a container with a GPU.
     gpu = re.findall(r'"(QUORATE_GPU|CUDA_VISIBLE_DEVICES)"', release.text("src/runner/**/*.rs"))
     return {f"agent {name}": "set" for name in (*env, *gpu)}
