@@ -11,7 +11,7 @@ from pathlib import Path
 from harness import ROOT, Failure, capture, progress, require
 
 # The released commits, oldest first.
-RELEASES = ("0d13ebb", "ccbb41c", "2d45dbd3")
+RELEASES = ("0d13ebb", "ccbb41c", "2d45dbd3", "e5fdf7b7")
 
 # It must support the rustdoc JSON format of the toolchain. This version reads formats 55 to 57; Rust 1.95 writes 57.
 SEMVER_CHECKS_VERSION = "0.46.0"

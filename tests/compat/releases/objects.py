@@ -20,6 +20,15 @@ REPLICAS = {
     "bundled": ["running"],
 }
 
+# The same for `specs/e5fdf7b7.yaml`.
+REPLICAS_OF_VERSION_3 = {
+    "assistant": ["running"],
+    "sticky": ["running"],
+    "slack-events": ["running"],
+    "follower": ["running", "running"],
+    "journal": ["running"],
+}
+
 
 def apply(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
     for spec in sorted(specs):
@@ -67,3 +76,6 @@ def populate(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
     cluster.cli(binary, "token", "create", "for-agents", "--role", "agent")
     if cluster.version() >= 2:
         populate_version_2(cluster, binary)
+    if cluster.version() >= 3:
+        for name, states in REPLICAS_OF_VERSION_3.items():
+            wait_for_replicas(cluster, name, *states)
