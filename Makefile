@@ -13,24 +13,32 @@ STATIC = -C target-feature=+crt-static
 # Packed relocations save each process a megabyte. A C library before 2.36 would not apply them.
 PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -VC && echo -C link-arg=-Wl,-z,pack-relative-relocs)
 
-# The tiers of tests share one build: the whole workspace, with the fault injection features. It is static because tests
-# copy the binary into containers, and has a fixed address because they start thousands of processes.
+# The demo and all tiers of tests share one build of the dependencies: see tests/shared_build/Cargo.toml. It is static because
+# the binary is copied into containers, and has a fixed address because tests start thousands of processes.
+DEBUG_CARGO = env -u MAKEFLAGS -u MFLAGS -u CARGO_INCREMENTAL RUSTFLAGS='$(STATIC) -C relocation-model=static' \
+	CARGO_PROFILE_DEV_DEBUG=false
+DEBUG_FLAGS = --locked --target $(TARGET) --package quorate-shared-build
+# With debug assertions, rust-embed reads the dashboard and the messages of age from the source tree at run time.
+EMBED = $(foreach crate,rust-embed age,--config profile.dev.package.$(crate).debug-assertions=false)
+
+# Tests build Quorate's own crates with assertions and the fault injection features.
 # An incremental build is slower the first time, which is the only time in CI.
 CARGO_INCREMENTAL ?= $(if $(CI),0,1)
+export TEST_CARGO = $(DEBUG_CARGO) CARGO_PROFILE_DEV_INCREMENTAL=$(if $(filter 0,$(CARGO_INCREMENTAL)),false,true) $(CARGO)
+export TEST_FLAGS = $(DEBUG_FLAGS) --features quorate/failpoints,quorate/planted,quorate/fuzzing
+export TEST_PACKAGES = --workspace
 TARGETS = --bins --tests
 # Few kernels still mount control groups v1. Elsewhere that test is reported as left out.
 CGROUP1 = $(shell test -w /sys/fs/cgroup/pids && echo cgroup1)
 TIERS = python3 -B .ci/tiers.py
-export TEST_CARGO = env -u MAKEFLAGS -u MFLAGS CARGO_INCREMENTAL=$(CARGO_INCREMENTAL) CARGO_PROFILE_DEV_DEBUG=false \
-	RUSTFLAGS='$(STATIC) -C relocation-model=static' $(CARGO)
-export TEST_FLAGS = --workspace --locked --target $(TARGET) --features quorate/failpoints,quorate/planted,quorate/fuzzing
 
 SIMULATION_CARGO = env -u MAKEFLAGS -u MFLAGS -u CARGO_INCREMENTAL RUSTFLAGS='--cfg tokio_unstable' $(CARGO)
-SIMULATION_FLAGS = --profile simulation --package quorate --no-default-features --features simulation --test simulation --locked
-SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test $(SIMULATION_FLAGS) -- --nocapture $(ARGS)
+SIMULATION = --package quorate-simulation --features quorate-simulation/simulation --test simulation
+SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test --locked --profile simulation $(SIMULATION) \
+	-- --nocapture $(ARGS)
 
 .PHONY: demo quick test test-system test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
-	soak measure bench scale build release install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
+	soak measure bench scale profiling build release install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: quick
@@ -38,9 +46,13 @@ demo: quick
 
 ## target/quick/quorate: static and not optimised, for a first try.
 quick:
-	$(CARGO) rustc --profile quick --locked --bin quorate -- $(STATIC)
+	$(DEBUG_CARGO) CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
+		$(CARGO) build $(DEBUG_FLAGS) --package quorate --bin quorate $(EMBED)
+	@mkdir -p target/quick
+	strip -o target/quick/quorate target/$(TARGET)/debug/quorate
 
 ## The tests that need only the build tools and python3. In each tier, ARGS='TEXT...' selects tests by a part of their name.
+test: TEST_PACKAGES = --workspace --exclude quorate-bench
 test: static
 	@$(TIERS) test --only $(ARGS)
 
@@ -75,13 +87,13 @@ lint:
 	.ci/deny
 	.ci/lint-python
 	.ci/lint-js
-	$(TEST_CARGO) clippy $(TEST_FLAGS) --all-targets -- -D warnings
-	$(SIMULATION_CARGO) clippy $(SIMULATION_FLAGS) -- -D warnings
+	$(TEST_CARGO) clippy $(TEST_FLAGS) --workspace --all-targets -- -D warnings
+	$(TEST_CARGO) clippy $(TEST_FLAGS) $(SIMULATION) -- -D warnings
 
 ## The test programs, and target/static/quorate, which tests copy into containers.
 static:
 	@.ci/prepare compiler
-	$(TEST_CARGO) build $(TEST_FLAGS) $(TARGETS)
+	$(TEST_CARGO) build $(TEST_FLAGS) $(TEST_PACKAGES) $(TARGETS)
 	@mkdir -p target/static
 	strip -o target/static/quorate target/$(TARGET)/debug/quorate
 
@@ -147,6 +159,10 @@ soak: build static
 		$(MAKE) --no-print-directory simulation SEEDS=1000 FROM=$$from ARGS=seeds; do \
 		from=$$((from + 1000)); \
 	done; exit 1
+
+## target/profiling/quorate and quorate-bench: optimised, with line tables and without LTO. For tuning, not for published figures.
+profiling:
+	$(CARGO) build --profile profiling --locked --package quorate --package quorate-bench --bins
 
 build:
 	$(CARGO) build --release --locked

@@ -26,6 +26,8 @@ SAMPLED = ("test-system", "test-faults")
 TIERS = (DEFAULT, *SAMPLED, "cgroup1")
 # The reason of a function that is ignored although it is in no tier, such as the child process of another test.
 NOT_A_TEST = "not a test: "
+# This program has a build of its own.
+SIMULATION = ("quorate-simulation", "--test=simulation")
 
 
 @dataclass(frozen=True)
@@ -84,6 +86,15 @@ def output(command: list[str]) -> str:
     return done.stdout
 
 
+def packages() -> list[str]:
+    """Returns cargo's options for the packages of the current make target."""
+    return shlex.split(os.environ.get("TEST_PACKAGES", "--workspace"))
+
+
+def package_name(manifest: Path) -> str:
+    return str(re.findall(r'^name = "(.*)"', manifest.read_text(), re.MULTILINE)[0])
+
+
 def build(targets: list[str]) -> list[Program]:
     """Builds test programs, and names them as nextest does."""
     programs = []
@@ -91,9 +102,8 @@ def build(targets: list[str]) -> list[Program]:
         message = json.loads(line)
         if message["reason"] == "compiler-artifact" and message["profile"]["test"]:
             manifest, target = Path(message["manifest_path"]), message["target"]
-            package = re.findall(r'^name = "(.*)"', manifest.read_text(), re.MULTILINE)[0]
             suffix = {"test": f"::{target['name']}", "bin": f"::bin/{target['name']}"}.get(target["kind"][0], "")
-            programs.append(Program(package + suffix, message["executable"], manifest.parent))
+            programs.append(Program(package_name(manifest) + suffix, message["executable"], manifest.parent))
     return programs
 
 
@@ -147,9 +157,9 @@ def run_tests(tier: str, tests: list[Test]) -> Outcome:
     names = sorted({test.name for test in tests})
     if subprocess.run([*shlex.split(os.environ["TEST_CARGO"]), "nextest", "-V"], capture_output=True, check=False).returncode:
         options = ["--lib", "--bins", "--tests", "--no-fail-fast", "--", "--test-threads", threads]
-        command = [*cargo("test"), *options]
+        command = [*cargo("test"), *packages(), *options]
     else:
-        command = [*cargo("nextest", "run"), "--profile", tier, "--no-fail-fast", "--test-threads", threads, "--"]
+        command = [*cargo("nextest", "run"), *packages(), "--profile", tier, "--no-fail-fast", "--test-threads", threads, "--"]
     # Two programs may have tests of the same name in different tiers, and these options tell them apart.
     ignored = [] if tier == DEFAULT else ["--ignored"]
     return timed(f"{count(tests)} of {tier}", [*command, *ignored, "--exact", *names])
@@ -172,7 +182,7 @@ def report(outcomes: list[Outcome], left_out: list[Test], steps_left_out: list[s
 
 
 def run(tiers: list[str], patterns: list[str], is_sample: bool) -> bool:
-    tests = [test for program in build(["--lib", "--bins", "--tests"]) for test in tests_of(program)]
+    tests = [test for program in build([*packages(), "--lib", "--bins", "--tests"]) for test in tests_of(program)]
     chosen = [test for test in tests if test.tier in tiers]
     if patterns:
         chosen = matching(chosen, patterns)
@@ -193,18 +203,26 @@ def run(tiers: list[str], patterns: list[str], is_sample: bool) -> bool:
     return all(outcome.passed for outcome in outcomes)
 
 
-def targets_with(name: str) -> set[str]:
-    """Returns cargo's options for the programs whose source defines a test, as a function or in the list of a macro."""
+def target_of(file: Path) -> tuple[str, str]:
+    """Returns the package of a source file, and cargo's option for the test program that contains it."""
+    folder = next(folder for folder in file.parents if (folder / "Cargo.toml").exists())
+    first, *rest = file.relative_to(folder).parts
+    if first == "tests":
+        option = f"--test={rest[0].removesuffix('.rs')}"
+    elif folder.parent == ROOT / "tests":
+        option = f"--test={folder.name}"
+    else:
+        option = "--lib" if (folder / "lib.rs").exists() or (folder / "src/lib.rs").exists() else "--bins"
+    return package_name(folder / "Cargo.toml"), option
+
+
+def targets_with(name: str) -> set[tuple[str, str]]:
+    """Returns the programs whose source defines a test, as a function or in the list of a macro."""
     word = re.escape(name.rpartition("::")[2])
     definition = re.compile(rf"\bfn {word}\(|^ +{word},$", re.MULTILINE)
-    targets = set()
-    for package, unit_tests in ((".", "--lib"), ("jepsen", "--lib"), ("benches/side_by_side", "--bins")):
-        for folder in ("src", "tests"):
-            for file in (ROOT / package / folder).rglob("*.rs"):
-                program = file.relative_to(ROOT / package / folder).parts[0].removesuffix(".rs")
-                if program != "support" and definition.search(file.read_text()):
-                    targets.add(unit_tests if folder == "src" else f"--test={program}")
-    return targets
+    files = (file for folder in ("src", "tests", "jepsen", "benches") for file in (ROOT / folder).rglob("*.rs"))
+    targets = {target_of(file) for file in files if definition.search(file.read_text())}
+    return {target for target in targets if target[1] != "--test=support"}
 
 
 def only_match(name: str, paths: list[str]) -> str:
@@ -221,14 +239,16 @@ def run_one(name: str) -> bool:
     targets = sorted(targets_with(name))
     if not targets:
         sys.exit(f"error: there is no test `{name}`; give the full name of its function")
-    if targets == ["--test=simulation"]:
+    if targets == [SIMULATION]:
         listing = output(["make", "--silent", "simulation", "ARGS=--list"])
         full = only_match(name, re.findall(r"^(\S+): test$", listing, re.MULTILINE))
         return subprocess.run(["make", "simulation", f"ARGS=--exact {full}"], check=False).returncode == 0
-    targets = [target for target in targets if target != "--test=simulation"]
-    if integration := [target for target in targets if target.startswith("--test=")]:
+    targets = [target for target in targets if target != SIMULATION]
+    # A unit test needs only its crate and the crates below it. The others start the binary.
+    if integration := [option for _, option in targets if option.startswith("--test=")]:
         output(["make", "--no-print-directory", "static", f"TARGETS=--bin=quorate {' '.join(integration)}"])
-    tests = [(program, full) for program in build(targets) for full in names_in(program)]
+    programs = [program for package, option in targets for program in build([f"--package={package}", option])]
+    tests = [(program, full) for program in programs for full in names_in(program)]
     full = only_match(name, [full for _, full in tests])
     program = next(program for program, other in tests if other == full)
     command = [program.path, "--include-ignored", "--nocapture", "--exact", full]

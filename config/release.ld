@@ -16,23 +16,23 @@ SECTIONS {
         *(.text.*5tls12* .text.*7console* .text.*12clap_builder6output*)
     }
     .text.commands : {
-        *(.text.*7quorate3cli* .text.*_3cli[0-9]* .text.*7quorate3dev* .text.*7quorate6client*)
+        *(.text.*11quorate_cli* .text.*_3cli[0-9]* .text.*7quorate3dev* .text.*14quorate_client6client*)
         *(.text.*13clap_complete* .text.*11clap_mangen* .text.*11comfy_table* .text.*9indicatif*)
         *(.text.*7reqwest* .text.*serde_json_path*)
     }
-    .text.cache : { *(.text.*5redis* .text.*7combine* .text.*7quorate5cache*) }
-    .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*7quorate6engine*) }
+    .text.cache : { *(.text.*5redis* .text.*7combine* .text.*15quorate_manager5cache*) }
+    .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*14quorate_engine6engine*) }
     .text.schemas : { *(.text.*6utoipa*) }
     .text.json : { *(.text.*10serde_json*) }
-    .text.api : { *(.text.*7quorate3api* .text.*_3api[0-9]* .text.*9api_types*) }
+    .text.api : { *(.text.*11quorate_api3api* .text.*_3api[0-9]* .text.*9api_types*) }
     .text.http : { *(.text.*_2h2* .text.*5hyper* .text.*hyper_util* .text.*4axum* .text.*4http*) }
     .text.manager : {
         *(.text.*8openraft* .text.*4sled* .text.*4imbl* .text.*metrics_exporter* .text.*12metrics_util*)
-        *(.text.*7quorate9consensus* .text.*7quorate5state* .text.*7quorate4plan* .text.*7quorate7control*)
-        *(.text.*7quorate7command* .text.*7quorate7session* .text.*7quorate5peers* .text.*7quorate4node*)
+        *(.text.*17quorate_consensus9consensus* .text.*13quorate_state5state* .text.*13quorate_state4plan* .text.*15quorate_control7control*)
+        *(.text.*13quorate_model7command* .text.*15quorate_manager7session* .text.*17quorate_consensus5peers* .text.*7quorate4node*)
     }
     .text.settings : { *(.text.*4toml*) }
-    .text.runner : { *(.text.*7quorate6runner*) }
-    .text.serving : { *(.text.*_6server[0-9]* .text.*7quorate5probe* .text.*7quorate9admission* .text.*7quorate4wire7streams*) }
-    .text.model : { *(.text.*7quorate5model*) }
+    .text.runner : { *(.text.*14quorate_runner6runner*) }
+    .text.serving : { *(.text.*_6server[0-9]* .text.*16quorate_security5probe* .text.*16quorate_security9admission* .text.*15quorate_runtime4wire7streams*) }
+    .text.model : { *(.text.*13quorate_model5model*) }
 } INSERT AFTER .text;

@@ -368,7 +368,7 @@ class Checkpoints(unittest.TestCase):
 
 class Metadata(unittest.TestCase):
     def test_the_version_is_that_of_the_crate(self) -> None:
-        # Python 3.10 has no TOML parser. The first version in the file is that of [package].
+        # Python 3.10 has no TOML parser. The first version in the file is that of [workspace.package].
         versions = re.findall(r'^version = "(.+)"$', (PACKAGE.parent / "Cargo.toml").read_text(), re.MULTILINE)
         self.assertEqual(quorate.__version__, versions[0])
         self.assertEqual(metadata.version("quorate"), versions[0])

@@ -3,8 +3,6 @@
 
 use std::{io, time::Duration};
 
-use tokio::task::spawn_blocking;
-
 use super::{
     data_dir::DataDir,
     docker,
@@ -13,6 +11,7 @@ use super::{
 use crate::{
     client::{ClientError, Condition},
     model::{Grant, ImagePolicy, Labels, PoolSpec, UploadPolicy, error_chain},
+    task::run_blocking,
 };
 
 const IMAGE: &str = "quorate-dev-pool";
@@ -71,7 +70,7 @@ pub(super) async fn create(dir: &DataDir) -> io::Result<()> {
     if client.pool("dev").await.is_err() {
         let program = adoption.binary.clone().map_or_else(std::env::current_exe, Ok)?;
         let work = dir.root().to_owned();
-        spawn_blocking(move || docker::make_image(&program, IMAGE, &work)).await??;
+        run_blocking(move || docker::make_image(&program, IMAGE, &work)).await??;
         let spec: PoolSpec = serde_json::from_value(serde_json::json!({
             "name": "dev",
             "engines": [ENGINE],

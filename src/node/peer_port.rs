@@ -15,7 +15,8 @@ use tracing::{debug, warn};
 
 use crate::{
     admission::{Bounds, Complaints, ConnectionLimits, ConnectionPermit, Handshakes},
-    model::{ManagerId, ShutOut, dns},
+    dns,
+    model::{ManagerId, ShutOut},
     peers::{BoxedStream, Dial, Peers},
     security::{self, PeerIdentity},
     task::SpawnBoxed,

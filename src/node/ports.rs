@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     config::{Address, GatewayConfig, ManagerConfig, Port, advertised},
-    model::{PeerInfo, dns},
+    dns,
+    model::PeerInfo,
     wire,
 };
 

@@ -20,6 +20,7 @@ fn run(module: &str) {
 }
 
 #[test]
+#[ignore = "make test-faults: takes long"]
 fn no_operation_reveals_or_changes_another_namespace() {
     run("test_isolation");
 }

@@ -109,6 +109,7 @@ fn pydantic_models_are_states_payloads_and_replies() {
 }
 
 #[test]
+#[ignore = "make test-faults: takes long"]
 fn keys_are_served_over_http() {
     unittest(&mut from_source(), "test_keys_over_http", Path::new(QUORATE));
 }

@@ -1,5 +1,5 @@
 //! A cluster is upgraded one manager at a time, back, forward again, and finalized, while it works. The next version
-//! is played by the same binary, see `src/injected_bugs.rs`.
+//! is played by the same binary, see `src/model/injected_bugs.rs`.
 
 use std::{
     collections::BTreeMap,

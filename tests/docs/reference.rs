@@ -137,7 +137,7 @@ fn append_command(page: &mut String, command: &str) {
 
 /// Appends the keys of `config/{process}.toml`, each described by the comment above it.
 ///
-/// The tests of `src/config` check that the file has exactly the keys and the defaults of the code.
+/// The tests of `src/runtime/config` check that the file has exactly the keys and the defaults of the code.
 fn append_keys(page: &mut String, process: &str) {
     let path = format!("config/{process}.toml");
     let file = fs::read_to_string(root().join(&path)).unwrap();

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{
         AgentCommand, AgentEdit, ClusterCommand, Command, ContainerCommand, Precondition, Principal, Reply,
         SecretCommand,

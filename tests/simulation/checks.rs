@@ -2,15 +2,15 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
+use crate::quorate::{
+    consensus::{TypeConfig, log_store::LogStore},
+    model::{ManagerId, Revision},
+    state::State,
+};
 use futures::FutureExt;
 use openraft::{
     RaftTypeConfig,
     storage::{RaftLogReader, RaftLogStorage},
-};
-use quorate::{
-    consensus::{TypeConfig, log_store::LogStore},
-    model::{ManagerId, Revision},
-    state::State,
 };
 
 use crate::{

@@ -11,8 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
-use quorate::{
+use crate::quorate::{
     command::{Command, ControllerKind, Reply},
     consensus::{Consensus, Leadership, ProposeError},
     control::{
@@ -23,6 +22,7 @@ use quorate::{
     peers::{ConnectionKind, Peers},
     state::State,
 };
+use futures::future::BoxFuture;
 use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::Instant};
 
 /// For a digest's way to the leader and back.
@@ -133,7 +133,7 @@ async fn in_place(mut work: BoxFuture<'static, ()>) {
         loop {
             let polled = work.as_mut().poll(&mut Context::from_waker(&waker));
             assert!(polled.is_pending(), "a control loop ended");
-            while threads.num_blocking_threads() > threads.num_idle_blocking_threads() {
+            while is_busy(&threads) {
                 thread::sleep(Duration::from_micros(20));
             }
             if !woken.by_a_thread.swap(false, Ordering::SeqCst) {
@@ -158,4 +158,16 @@ impl Wake for Woken {
             self.by_a_thread.store(true, Ordering::SeqCst);
         }
     }
+}
+
+/// Whether a blocking thread is at work.
+#[cfg(not(clippy))]
+fn is_busy(threads: &tokio::runtime::RuntimeMetrics) -> bool {
+    threads.num_blocking_threads() > threads.num_idle_blocking_threads()
+}
+
+/// Those counts need `--cfg tokio_unstable`. `make lint` goes without it, so that it checks the dependencies only once.
+#[cfg(clippy)]
+fn is_busy(_: &tokio::runtime::RuntimeMetrics) -> bool {
+    false
 }

@@ -5,8 +5,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt;
-use quorate::{
+use crate::quorate::{
     command::{ClusterCommand, Command, IdempotencyKey, Outcome},
     consensus::{
         BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, Runtime, Stores, TypeConfig,
@@ -16,6 +15,7 @@ use quorate::{
     model::{JoinRole, JoinToken, JoinTokenId, ManagerId, Role, Timestamp, Token, TokenId},
     peers::{LocalNode, Peers},
 };
+use futures::FutureExt;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::mpsc,
@@ -283,7 +283,11 @@ async fn send(world: &Shared, id: ManagerId, consensus: &Consensus, rng: &mut St
         key.key = format!("{}-{}", key.key, rng.random_range(0..3));
     }
     let result = consensus
-        .propose(quorate::command::Principal::Manager, key, write.command.clone())
+        .propose(
+            crate::quorate::command::Principal::Manager,
+            key,
+            write.command.clone(),
+        )
         .await;
     let mut world = world.borrow_mut();
     let told = match result {
@@ -355,7 +359,7 @@ async fn allocate(world: &Shared, consensus: &Consensus, incarnation: u64) -> St
     };
     let reply = consensus
         .propose(
-            quorate::command::Principal::Manager,
+            crate::quorate::command::Principal::Manager,
             Some(key),
             Command::Cluster(allocate),
         )

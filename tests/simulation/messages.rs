@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{Command, HubCommand, HubOp, Outcome, Principal, Reply},
     consensus::Consensus,
     model::{

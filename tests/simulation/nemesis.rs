@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
-use quorate::{consensus::BootstrapMode, model::ManagerId};
+use crate::quorate::{consensus::BootstrapMode, model::ManagerId};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use turmoil::Sim;
 

@@ -2,11 +2,11 @@
 
 use std::{cell::RefCell, io, net::IpAddr, time::Duration};
 
-use futures::future::BoxFuture;
-use quorate::{
+use crate::quorate::{
     model::{ManagerId, PeerInfo},
     peers::{BoxedStream, Dial},
 };
+use futures::future::BoxFuture;
 use tokio::time::sleep;
 use turmoil::net::TcpStream;
 

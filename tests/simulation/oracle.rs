@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate::{
+use crate::quorate::{
     command::{Command, ConfigCommand, IdempotencyKey, Outcome, Precondition, Proposal, Rejection, Reply},
     model::{ObjectKind, Revision, TokenId},
     state::State,

@@ -5,14 +5,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use crate::quorate::{
+    consensus::RaftSettings,
+    model::{ManagerId, Member},
+};
 use futures::FutureExt;
 use openraft::{
     EntryPayload, Membership,
     storage::{IOFlushed, RaftLogStorage},
-};
-use quorate::{
-    consensus::RaftSettings,
-    model::{ManagerId, Member},
 };
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{AgentCommand, Command, ContainerCommand, Outcome, Principal},
     consensus::DEADLINE,
     control::liveness::HeartbeatBatch,

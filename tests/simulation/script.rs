@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate::model::ManagerId;
+use crate::quorate::model::ManagerId;
 use turmoil::Sim;
 
 use crate::{

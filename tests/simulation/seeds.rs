@@ -28,7 +28,7 @@ pub fn ticks() -> u64 {
 }
 
 fn keep_trace(report: &Report) -> PathBuf {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/simulation-traces");
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/simulation-traces");
     fs::create_dir_all(&dir).unwrap();
     let path = dir.join(format!("{}.trace", report.seed));
     fs::write(&path, &report.trace).unwrap();

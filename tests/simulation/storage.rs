@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use quorate::consensus::{
+use crate::quorate::consensus::{
     log_store::{Change, LogDisk},
     snapshot_store::{Files, SnapshotData},
 };

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::{EntryPayload, RaftTypeConfig};
-use quorate::{
+use crate::quorate::{
     command::{Outcome, Reply},
     consensus::TypeConfig,
     model::{ManagerId, Revision},
     state::State,
 };
+use openraft::{EntryPayload, RaftTypeConfig};
 
 use crate::{agents::Agents, messages::Messages, oracle::Oracle};
 

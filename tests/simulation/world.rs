@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
+use crate::quorate::{
     consensus::{BootstrapMode, Consensus, TypeConfig, log_store::LogStore},
     model::{ManagerId, Revision},
 };

@@ -131,6 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn every_manager_is_told_of_all_three() {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let addresses = std::array::from_fn(|manager| {

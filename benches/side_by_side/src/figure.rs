@@ -94,6 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_goal_is_an_upper_or_a_lower_bound() {
         let verdict = |figure: Figure, value| figure.with(value).cells().unwrap()[2].clone();
         assert_eq!(verdict(Figure::new("", "ms", Some(20.0)), 19.0), "20 ms: met");

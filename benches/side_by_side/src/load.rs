@@ -213,6 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn percentiles_are_nearest_ranks_over_all_clients() {
         let tally = |from: u32, to: u32| Tally {
             latencies: (from..=to).collect(),
@@ -231,6 +232,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn nothing_acknowledged_is_no_throughput() {
         let failed = Tally {
             errors: 3,

@@ -109,6 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn processor_time_is_read_past_a_name_with_brackets() {
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 10 0 0 0 31 11 5 6 20 0 1 0 100 0 0";
         assert_eq!(ticks(stat), 42);
@@ -116,6 +117,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn memory_is_told_in_bytes() {
         let status = "Name:\tquorate\nVmHWM:\t    2048 kB\nVmRSS:\t    1024 kB\n";
         assert_eq!(kibibytes(status, "VmRSS:"), 1 << 20);

@@ -310,6 +310,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn every_measure_is_chosen_unless_told_otherwise() {
         let options = parse(&[]);
         assert_eq!(options.levels().len(), PUT_LEVELS.len() + READ_LEVELS.len());
@@ -317,6 +318,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn kills_are_spread_over_rounds_and_none_is_lost() {
         let options = parse(&["--rounds", "3", "--kills", "10"]);
         let kills: Vec<u32> = (0..3).map(|round| options.kills_in_round(round)).collect();
@@ -325,6 +327,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_level_named_twice_is_measured_once() {
         let options = parse(&["--only", "put-64,put,put-7"]);
         let clients: Vec<usize> = options.levels().iter().map(|level| level.clients).collect();
@@ -332,6 +335,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn an_unknown_measure_is_refused_by_name() {
         for word in ["puts", "put-0", "put-x", "failover-3"] {
             let refusal = Arguments::try_parse_from(["quorate-bench", "--only", word])

@@ -302,6 +302,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn the_table_shows_medians_and_ratios_in_quorates_favour() {
         let mut report = report();
         let level = Level {
@@ -328,6 +329,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_baseline_takes_the_place_of_etcd() {
         let mut report = report();
         report.versions.insert(System::Baseline, "before".to_owned());
@@ -343,6 +345,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_system_that_was_not_measured_has_no_figure_and_no_ratio() {
         let mut report = report();
         let level = Level {

@@ -66,6 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_median_of_an_even_number_is_the_mean_of_the_middle_two() {
         let spread = Spread::of(vec![4.0, 1.0, 3.0, 2.0]).unwrap();
         assert_eq!(
@@ -80,6 +81,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn thousands_are_set_apart() {
         assert_eq!(
             ["7", "999", "1,000", "1,234,567"],

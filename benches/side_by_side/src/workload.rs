@@ -47,6 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn clients_cover_the_key_space_in_different_orders() {
         let mut seen = vec![0_u32; KEYS];
         for client in 0..100 {

@@ -5,6 +5,7 @@ use std::{fs, process::Command};
 use serde_json::Value;
 
 #[test]
+#[ignore = "make test-system: benchmarks"]
 fn keys_timers_and_sleep_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let (json, data) = (dir.path().join("figures.json"), dir.path().join("data"));

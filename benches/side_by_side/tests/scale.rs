@@ -4,6 +4,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "make test-system: benchmarks"]
 fn twenty_sessions_outlive_a_follower_and_their_agents_are_measured() {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");

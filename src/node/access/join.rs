@@ -13,8 +13,9 @@ use tracing::warn;
 use super::identity::IdentityError;
 use crate::{
     config::BootstrapConfig,
+    dns,
     model::{
-        KeyFingerprint, ManagerId, PeerInfo, dns,
+        KeyFingerprint, ManagerId, PeerInfo,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES, spoken},
         text::read_text,
     },

@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     consensus::{Fatal, RecoveredState, StartError, Stores},
-    model::{ManagerId, PeerInfo, Revision, dns},
+    dns,
+    model::{ManagerId, PeerInfo, Revision},
     node::{IdentityError, access::identity},
     security::{Fingerprint, encode_id},
 };

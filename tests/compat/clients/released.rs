@@ -186,8 +186,8 @@ async fn the_rules_of_each_release_fit_the_description() {
     let cluster = Cluster::start(1).await;
     let schemas = get(&cluster, "openapi.json").await["components"]["schemas"].take();
     let rules = [
-        include_str!("../../../src/api/released/0d13ebb.txt"),
-        include_str!("../../../src/api/released/ccbb41c.txt"),
+        include_str!("../../../src/api/api/released/0d13ebb.txt"),
+        include_str!("../../../src/api/api/released/ccbb41c.txt"),
     ];
     for line in rules.iter().flat_map(|text| text.lines()) {
         let words: Vec<_> = line.split([' ', '.']).collect();

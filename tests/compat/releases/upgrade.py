@@ -20,7 +20,7 @@ from load import Load
 UPGRADABLE = builds.RELEASES[1:]
 
 SNAPSHOT_EVERY = 100
-# Managers purge their logs only in batches of this many entries: `purge_batch_size` in `src/consensus/start.rs`.
+# Managers purge their logs only in batches of this many entries: `purge_batch_size` in `src/consensus/consensus/start.rs`.
 PURGE_BATCH = 1024
 MANAGER_SETTINGS = [f"raft.snapshot_every={SNAPSHOT_EVERY}", "raft.keep_logs=1", "logs.level=info,openraft=info"]
 

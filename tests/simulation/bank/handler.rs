@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{AgentCommand, Command, HubOp, SleepCommand},
     consensus::Consensus,
     model::{

@@ -12,7 +12,7 @@ pub mod operator;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{Command, HubCommand, HubOp, Outcome, Principal, Reply},
     consensus::Consensus,
     model::{

@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use quorate::{
+use crate::quorate::{
     command::{AgentCommand, AgentEdit, ClusterCommand, Command, HubOp, Precondition},
     consensus::Consensus,
     model::{

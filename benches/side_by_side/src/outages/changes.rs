@@ -169,6 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_handler_is_repeated_on_any_replica() {
         assert_eq!(repeated("chat/1 60/a\nchat/1 60/b\n"), 0);
         assert_eq!(

@@ -72,6 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn what_a_runner_says_is_within_the_managers_bounds() {
         let hello = hello("box-00001", 7, true).unwrap();
         assert!(hello.assessment.unwrap().bounded().1.is_empty());

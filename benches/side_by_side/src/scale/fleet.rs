@@ -291,6 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_session_counts_once_it_has_a_counted_heartbeat_and_a_list() {
         let board = Board::default();
         let slot = board.slot("box-00000".to_owned());
@@ -308,6 +309,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn the_longest_lease_goes_over_sessions() {
         let board = Board::default();
         let slot = board.slot("box-00000".to_owned());
@@ -321,6 +323,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn failures_are_counted_by_kind_and_the_first_is_kept() {
         let board = Board::default();
         for what in ["slow to connect", "slow to answer", "slow to connect"] {

@@ -133,6 +133,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "make test-system: benchmarks"]
     async fn bytes_of_both_directions_are_counted() {
         let meter = Arc::new(Meter::default());
         let (near, mut far) = duplex(64);

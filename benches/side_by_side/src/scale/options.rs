@@ -213,6 +213,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn all_but_the_million_is_measured_with_a_tenth_silenced_unless_told_otherwise() {
         let options = parse(&[]);
         assert_eq!((options.sessions, options.silenced()), (5000, 500));
@@ -221,6 +222,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn as_many_are_chosen_as_are_to_be_silenced() {
         for (sessions, silenced) in [("5000", "500"), ("20", "3"), ("7", "7"), ("9", "100")] {
             let options = parse(&["--sessions", sessions, "--silenced", silenced]);
@@ -230,6 +232,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn measures_are_chosen_by_name() {
         let options = parse(&["--only", "closed,idle,idle"]);
         let chosen: Vec<_> = options.measures().collect();
@@ -237,6 +240,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn only_agents_that_stay_pending_need_no_runners() {
         assert!(!parse(&["--only", "million"]).needs_runners());
         assert!(parse(&["--only", "million", "--placed"]).needs_runners());
@@ -244,6 +248,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn deaths_that_would_open_the_breaker_are_refused() {
         assert_eq!(
             (parse(&[]).dying(), parse(&["--sessions", "20"]).dying()),
@@ -256,6 +261,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn replicas_run_only_beside_the_measures_of_sessions() {
         parse(&["--beside", "10", "--only", "follower,leader"])
             .check()
@@ -264,6 +270,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn more_than_a_manager_takes_is_refused() {
         let refusal = Arguments::try_parse_from(["quorate-bench", "scale", "--sessions", "20001"]);
         assert!(refusal.unwrap_err().to_string().contains("20000"));

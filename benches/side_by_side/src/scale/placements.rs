@@ -158,6 +158,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_whole_list_is_reported_and_then_only_what_changes() {
         use AgentState::{Running, Stopped};
         let mut held = Placements::default();
@@ -172,6 +173,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn what_is_out_of_order_is_refused() {
         let mut held = Placements::default();
         held.spec(AGENT, 1);

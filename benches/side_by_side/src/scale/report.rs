@@ -239,6 +239,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn the_leader_stands_first_whichever_member_it_is() {
         let used = |member: u32| Use {
             processor_percent: f64::from(member),
@@ -277,6 +278,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn who_is_not_lost_because_the_breaker_opened_is_told() {
         let times = Times::of([Duration::from_secs(3)]);
         let silence = Silence {

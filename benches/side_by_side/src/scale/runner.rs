@@ -380,6 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn an_acknowledgement_counts_for_all_heartbeats_up_to_it() {
         let (meter, now) = (Meter::default(), Instant::now());
         let mut waiting: VecDeque<_> = (1..=4).map(|seq| (seq, now + Duration::from_secs(seq))).collect();

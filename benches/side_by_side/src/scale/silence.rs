@@ -172,6 +172,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn the_first_look_at_a_state_counts_and_a_lost_one_was_suspect() {
         let mut firsts = Firsts::default();
         let at = Duration::from_secs;

@@ -54,6 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn ranks_are_of_sorted_times() {
         let times = Times::of((1..=200).rev().map(Duration::from_millis)).unwrap();
         assert_eq!((times.count, times.first_ms, times.last_ms), (200, 1.0, 200.0));

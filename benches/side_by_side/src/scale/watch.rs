@@ -146,6 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn a_figure_is_of_the_metric_with_exactly_this_name() {
         let metrics =
             "# HELP quorate_digests_total x\nquorate_digests_total_more 9\nquorate_digests_total 4\n";

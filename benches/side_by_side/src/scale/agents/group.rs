@@ -154,6 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-system: benchmarks"]
     fn the_agents_have_all_replicas_and_none_has_too_many() {
         for (replicas, agents) in [(1, 1), (10, 3), (3001, 4), (100_000, 100)] {
             let group = Group::large("a", replicas, DisconnectPolicy::default());

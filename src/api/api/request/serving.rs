@@ -1,0 +1,184 @@
+//! The API as `http` serves it.
+
+use std::{net::IpAddr, time::Duration};
+
+use axum::{
+    Router,
+    extract::Request,
+    handler::Handler,
+    http::{StatusCode, Uri},
+    response::{IntoResponse, Response},
+};
+use futures::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::{metrics::RequestMetrics, quotas::Visitor};
+use crate::{
+    api::{
+        App, Deps, GatewayStatus,
+        access::{
+            audit,
+            browser::{cors::AllowedOrigin, subprotocol},
+        },
+        configs::values,
+        openapi,
+        released::Release,
+        routes,
+    },
+    http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed, semantics},
+    oidc::Verifier,
+};
+
+/// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
+/// off after `limits.drain`.
+pub async fn serve(
+    listener: TcpListener,
+    transport: Transport,
+    limits: Limits,
+    deps: Deps,
+    shutdown: CancellationToken,
+) {
+    let verifier = Verifier::start_standalone(deps.consensus.clone(), shutdown.clone());
+    serve_with_gateway(
+        listener,
+        transport,
+        limits,
+        deps,
+        GatewayStatus::default(),
+        verifier,
+        shutdown,
+    )
+    .await;
+}
+
+/// Like [`serve`], for a manager that may have a gateway to report on, and shares its verifier of JWTs with it.
+#[doc(hidden)]
+pub async fn serve_with_gateway(
+    listener: TcpListener,
+    transport: Transport,
+    limits: Limits,
+    deps: Deps,
+    gateway: GatewayStatus,
+    verifier: Verifier,
+    shutdown: CancellationToken,
+) {
+    let (router, description) = routes().split_for_parts();
+    let app = App::new(
+        deps,
+        gateway,
+        verifier,
+        limits,
+        matches!(transport, Transport::Tls(_)),
+        openapi::document(description).into(),
+        shutdown.clone(),
+    );
+    let api = Api {
+        router: with_refusals(router).with_state(app.clone()),
+        app,
+        metrics: RequestMetrics::new(),
+        refusals: audit::DenialLog::default(),
+    };
+    http::serve(Listener::Tcp(listener, transport), limits, api, shutdown).await;
+}
+
+struct Api {
+    app: App,
+    router: Router,
+    metrics: RequestMetrics,
+    refusals: audit::DenialLog,
+}
+
+impl Api {
+    /// The router's answer, in a form that the client can parse.
+    async fn routed(&self, mut request: Request) -> Response {
+        let mut released = None;
+        if let Some(release) = Release::of(&request) {
+            request.extensions_mut().insert(release);
+            released = Some((release, request.method().clone(), request.uri().clone()));
+        }
+        let span = tracing::debug_span!("request", method = %request.method(), path = request.uri().path());
+        let response = http::routed(&self.router, request).instrument(span.clone()).await;
+        tracing::debug!(parent: &span, status = response.status().as_u16(), "answered a request");
+        match released {
+            Some((release, method, uri)) => release.adapt(&self.app, &method, uri.path(), response).await,
+            None => response,
+        }
+    }
+}
+
+impl Serve for Api {
+    type Guard = Visitor;
+
+    fn let_in(&self, from: Option<IpAddr>) -> Option<Visitor> {
+        self.app.quotas().let_in(from)
+    }
+
+    async fn answer(&self, mut request: Request) -> Response {
+        subprotocol::take_token(&mut request);
+        let origin = AllowedOrigin::of(&self.app, &request);
+        let preflight = origin.as_ref().and_then(|origin| origin.preflight(&request));
+        let asked = audit::AuditedRequest::of(&request);
+        let nobody = Visitor::nobody(&request);
+        let mut response = match (semantics::check_head(&request), preflight) {
+            (Err(problem), _) => problem.into_response(),
+            (Ok(()), Some(preflight)) => preflight,
+            (Ok(()), None) => match values::at_once(&self.app, request).await {
+                Ok(response) => response,
+                Err(request) => Box::pin(self.routed(request)).await,
+            },
+        };
+        if response.extensions().get::<Relayed>().is_none() {
+            self.refusals.note(&self.app, &asked, response.status());
+        }
+        if let Some(nobody) = nobody {
+            match response.extensions().get::<semantics::StaticFile>() {
+                Some(_) => self.app.quotas().served_file(&nobody),
+                None => self.app.quotas().answered(&nobody),
+            }
+        }
+        if let Some(origin) = origin {
+            origin.share(&mut response);
+        }
+        response
+    }
+
+    fn answered(&self, changes: bool, status: StatusCode, took: Duration) {
+        self.metrics.note(changes, status, took);
+    }
+
+    fn observe(&self, response: &Response, took: Duration) {
+        self.app.activity().record(response, took);
+    }
+}
+
+/// One type for all handlers, so that the router's layers are compiled once and not for each of a hundred routes.
+#[derive(Clone, Copy)]
+pub(in crate::api) struct ErasedHandler(pub fn(Request, App) -> BoxFuture<'static, Response>);
+
+impl Handler<(), App> for ErasedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, app: App) -> Self::Future {
+        self.0(request, app)
+    }
+}
+
+/// Adds what is said where there is no route.
+fn with_refusals(router: Router<App>) -> Router<App> {
+    router
+        .fallback(async |uri: Uri| {
+            let path: String = uri.path().chars().take(120).collect();
+            Problem::new(
+                Code::NoSuchPath,
+                format!("there is no endpoint `{path}`: see /docs or /api/v1/openapi.json"),
+            )
+        })
+        .method_not_allowed_fallback(async || {
+            Problem::new(
+                Code::MethodNotAllowed,
+                "this path does not support this method: see the `Allow` header",
+            )
+        })
+}

@@ -1,0 +1,202 @@
+//! The tar archives of bundles and state directories: writes them, and unpacks untrusted ones. It also reads saved images.
+//!
+//! An archive is a tar stream, optionally compressed with zstd or gzip. Unpacking never writes outside its target directory,
+//! and its memory and disk use are bounded. Everything here blocks. This module does not choose which files are packed.
+
+mod image;
+mod overlay;
+mod pack;
+#[cfg(test)]
+mod tests;
+mod unpack;
+
+use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    panic::resume_unwind,
+    path::{Component, Path, PathBuf},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
+
+#[doc(hidden)]
+pub use self::{image::SavedImage, overlay::Overlay};
+pub use self::{
+    pack::{Attributes, Packer, compress},
+    unpack::{Kind, unpack},
+};
+use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, digest::Digest};
+
+/// The longest path or link target, in bytes.
+const MAX_PATH_BYTES: usize = 1024;
+
+/// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
+const MAX_NAMES_BYTES: usize = 32 << 20;
+
+/// The largest buffer for a file's content. Without one, `io::copy` makes a system call for every 8 KiB.
+const BUFFER_BYTES: u64 = 256 << 10;
+
+/// Why an archive cannot be written or unpacked.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// The files are too large in total.
+    #[error("the files exceed the limit of {} MiB", .0 >> 20)]
+    TooLarge(u64),
+    /// There are too many files.
+    #[error(
+        "there are more than {MAX_ARCHIVE_ENTRIES} files and directories, or their paths exceed 32 MiB in total"
+    )]
+    TooManyEntries,
+    /// An entry is not allowed.
+    #[error("{path:?} {problem}")]
+    Entry {
+        /// The entry's path in the archive.
+        path: PathBuf,
+        /// A description of the problem.
+        problem: &'static str,
+    },
+    /// The data is not a valid archive.
+    #[error("the data is not a valid tar archive (plain, gzip or zstd)")]
+    Malformed(#[source] io::Error),
+    /// A file cannot be read or written.
+    #[error("cannot copy {path:?}")]
+    Io {
+        /// The entry's path in the archive.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+}
+
+impl ArchiveError {
+    fn entry(path: &Path, problem: &'static str) -> Self {
+        let path = path
+            .to_string_lossy()
+            .chars()
+            .take(200)
+            .collect::<String>()
+            .into();
+        Self::Entry { path, problem }
+    }
+
+    /// Attributes an I/O error to the entry at `path`.
+    pub fn io<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> Self {
+        move |source| Self::Io {
+            path: path.to_owned(),
+            source: source.into(),
+        }
+    }
+}
+
+/// Whether a symbolic link at `path` in an archive resolves to a place inside that archive.
+///
+/// `..` may only lead the target. After another component, it could step out through a second link.
+pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
+    let parts = target.components().filter(|part| *part != Component::CurDir);
+    let up = parts
+        .clone()
+        .take_while(|part| *part == Component::ParentDir)
+        .count();
+    up < path.components().count() && parts.skip(up).all(|part| matches!(part, Component::Normal(_)))
+}
+
+/// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
+#[doc(hidden)]
+pub fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
+    resume_digest_during(path, &Digest::default(), work)
+}
+
+/// Like [`digest_during`], but skips the first bytes of the file, which `prefix` already covers.
+#[doc(hidden)]
+pub fn resume_digest_during<T>(
+    path: &Path,
+    prefix: &Digest,
+    work: impl FnOnce() -> T,
+) -> (io::Result<Blob>, T) {
+    thread::scope(|scope| {
+        let (working, work_ended) = mpsc::channel();
+        let hash = move || extend_digest(path, prefix, |file| GrowingFile { file, work_ended });
+        let hashing = thread::Builder::new().spawn_scoped(scope, hash);
+        let done = work();
+        drop(working);
+        let digest = match hashing {
+            Ok(hashing) => hashing.join().unwrap_or_else(|cause| resume_unwind(cause)),
+            // The container may be at its limit of processes.
+            Err(_) => extend_digest(path, prefix, |file| file),
+        };
+        (digest.map(Digest::finish), done)
+    })
+}
+
+/// Continues `prefix`, the digest of a file's first bytes, over as much of the rest as `reader` returns.
+#[doc(hidden)]
+pub fn extend_digest<R: Read>(
+    path: &Path,
+    prefix: &Digest,
+    reader: impl FnOnce(File) -> R,
+) -> io::Result<Digest> {
+    let (mut file, mut digest) = (File::open(path)?, prefix.clone());
+    file.seek(SeekFrom::Start(prefix.bytes()))?;
+    digest.read_to_end(reader(file))?;
+    Ok(digest)
+}
+
+/// A file that may grow until the channel is closed.
+struct GrowingFile {
+    file: File,
+    work_ended: Receiver<()>,
+}
+
+impl Read for GrowingFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            if let read @ 1.. = self.file.read(buffer)? {
+                return Ok(read);
+            }
+            if self.work_ended.recv_timeout(Duration::from_millis(5)) != Err(RecvTimeoutError::Timeout) {
+                return self.file.read(buffer);
+            }
+        }
+    }
+}
+
+/// Counts an archive's entries against the limits.
+#[derive(Debug)]
+struct Budget {
+    max_bytes: u64,
+    bytes: u64,
+    entries: usize,
+    names: usize,
+}
+
+impl Budget {
+    fn new(max_bytes: u64) -> Self {
+        Self {
+            max_bytes,
+            bytes: 0,
+            entries: 0,
+            names: 0,
+        }
+    }
+
+    fn add(&mut self, path: &Path, target: Option<&Path>, bytes: u64) -> Result<(), ArchiveError> {
+        let lengths = [Some(path), target].map(|name| name.map_or(0, |name| name.as_os_str().len()));
+        if lengths.iter().any(|length| *length > MAX_PATH_BYTES) {
+            return Err(ArchiveError::entry(
+                path,
+                "has a path or link target of more than 1024 bytes",
+            ));
+        }
+        self.entries += 1;
+        self.names += lengths[0] + lengths[1];
+        self.bytes = self.bytes.saturating_add(bytes);
+        if self.entries > MAX_ARCHIVE_ENTRIES || self.names > MAX_NAMES_BYTES {
+            return Err(ArchiveError::TooManyEntries);
+        }
+        if self.bytes > self.max_bytes {
+            return Err(ArchiveError::TooLarge(self.max_bytes));
+        }
+        Ok(())
+    }
+}

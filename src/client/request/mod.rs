@@ -1,7 +1,0 @@
-//! Sends requests and decodes responses: choosing a manager, retries, request options and unknown fields.
-
-mod attempts;
-pub(super) mod lenient;
-pub(super) mod options;
-pub(crate) mod originals;
-pub(super) mod send;

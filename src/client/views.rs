@@ -1,0 +1,323 @@
+//! Builds the response types that need the replicated state, which `api_types` does not depend on.
+
+use crate::{
+    api_types::{
+        AgentView, AuditView, HubStats, MailboxView, MigrationView, PoolState, PoolView, ReplicaCounts,
+        ReplicaView, SecretView,
+    },
+    command::Principal,
+    model::{
+        Agent, AgentState, ContainerState, InputKey, Migration, MigrationStep, PlacementRole, Pool, Scope,
+        Secret, Timestamp,
+        hub::{LetterCounts, MailboxId},
+        whole_millis,
+    },
+    state::{AuditRecord, MAX_HUB_BYTES, Mailbox, ReplicaStatus, State},
+};
+
+impl AgentView {
+    /// Describes an agent and the status of its replicas.
+    pub fn new(agent: &Agent, state: &State) -> Self {
+        let replicas: Vec<_> = state
+            .replicas(agent)
+            .into_iter()
+            .map(|status| ReplicaView::new(status, state))
+            .collect();
+        // An agent has at least one; without, it would be one that waits.
+        let first = replicas.first();
+        let telling = ReplicaView::telling(&replicas);
+        let reason = telling.map(|replica| replica.as_reason_of(replicas.len()));
+        Self {
+            id: agent.id,
+            name: agent.spec.name.clone(),
+            version: agent.version,
+            state: telling.map_or(AgentState::Pending, |replica| replica.state),
+            sleeping: state.is_agent_sleeping(agent),
+            reason: reason.unwrap_or_default(),
+            desired: agent.desired,
+            generation: agent.generation,
+            container: first.and_then(|first| first.container),
+            container_name: first.and_then(|first| first.container_name.clone()),
+            epoch: first.map_or(0, |first| first.epoch),
+            restarts: replicas
+                .iter()
+                .map(|replica| replica.restarts)
+                .fold(0, u32::saturating_add),
+            counts: ReplicaCounts::of(agent, state, &replicas),
+            rollout: agent.rollout.clone(),
+            schedule: crate::api_types::ScheduleView::of(agent),
+            replicas,
+            deployed_at: agent.deployed_at,
+            spec: agent.spec.clone(),
+        }
+    }
+}
+
+impl crate::api_types::ScheduleView {
+    fn of(agent: &Agent) -> Option<Self> {
+        let progress = agent.runs.as_ref()?;
+        let mut runs: Vec<_> = progress.past.iter().chain(&progress.current).copied().collect();
+        runs.sort_unstable_by_key(|run| std::cmp::Reverse(run.number));
+        let is_active = agent.desired == crate::model::Desired::Running;
+        Some(Self {
+            next_run: progress.next_run().filter(|_| is_active),
+            runs,
+        })
+    }
+}
+
+impl ReplicaView {
+    /// Returns the first replica among those that most need attention.
+    #[doc(hidden)]
+    pub fn telling(replicas: &[Self]) -> Option<&Self> {
+        replicas.iter().min_by_key(|replica| urgency(replica.state))
+    }
+
+    /// Formats this replica's reason as the reason of an agent that has `replicas` replicas.
+    #[doc(hidden)]
+    pub fn as_reason_of(&self, replicas: usize) -> String {
+        match replicas {
+            1 => self.reason.clone(),
+            _ => format!("replica {}: {}", self.ordinal, self.reason),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn new(status: ReplicaStatus, state: &State) -> Self {
+        let container = status.container();
+        let active = status.active.as_ref();
+        Self {
+            ordinal: status.id.ordinal,
+            placement: active.map(|placement| placement.id),
+            container,
+            container_name: container
+                .and_then(|id| state.container(id))
+                .map(|container| container.name.clone()),
+            epoch: status.epoch,
+            generation: active.map(|placement| placement.generation),
+            state: status.state,
+            sleeping: state.is_sleeping(status.id),
+            reason: status.reason.to_string(),
+            restarts: status.restarts(),
+            exit_code: status.exit_code,
+        }
+    }
+}
+
+impl ReplicaCounts {
+    fn of(agent: &Agent, state: &State, replicas: &[ReplicaView]) -> Self {
+        let count = |state| replicas.iter().filter(|replica| replica.state == state).count();
+        Self {
+            pending: count(AgentState::Pending),
+            running: count(AgentState::Running),
+            updated: state
+                .placements_of(agent.id)
+                .filter(|one| one.role == PlacementRole::Active && !agent.is_outdated(one))
+                .count(),
+            crash_loop: count(AgentState::CrashLoop),
+            unschedulable: count(AgentState::Unschedulable),
+        }
+    }
+}
+
+/// Ranks states by their need for an operator's attention. Lower is more urgent.
+pub fn urgency(state: AgentState) -> u8 {
+    use AgentState as S;
+    match state {
+        S::CrashLoop | S::Failed => 0,
+        S::Unschedulable => 1,
+        S::Pending | S::Assigned | S::Starting | S::Stopping => 2,
+        S::Running => 3,
+        S::Paused | S::Stopped => 4,
+    }
+}
+
+impl MigrationView {
+    /// Describes a migration, with the current names of its containers.
+    pub fn new(migration: &Migration, state: &State) -> Self {
+        let frozen_at = migration
+            .frozen_at
+            .filter(|_| migration.step == MigrationStep::Done);
+        let running_at = migration.running_at.unwrap_or(migration.stepped_at);
+        Self {
+            id: migration.id,
+            version: migration.version,
+            agent: migration.replica.agent,
+            agent_name: migration.agent.clone(),
+            replica: migration.replica.ordinal,
+            cause: migration.cause,
+            from: state.container_name(migration.from),
+            to: state.container_name(migration.to),
+            step: migration.step,
+            reason: state.awaited(migration),
+            began_at: migration.began_at,
+            stepped_at: migration.stepped_at,
+            downtime_millis: frozen_at.map(|at| whole_millis(running_at.since(at))),
+        }
+    }
+}
+
+impl PoolView {
+    /// Describes a pool and the status of its containers.
+    pub fn new(pool: &Pool, state: &State) -> Self {
+        let records: Vec<_> = pool
+            .staying()
+            .map(|number| state.pool_container(pool, number))
+            .collect();
+        let doing = if pool.deleted {
+            PoolState::Deleting
+        } else if pool.trouble.is_some() {
+            PoolState::Failing
+        } else if records
+            .iter()
+            .any(|one| one.is_none_or(|one| one.waits_for_runner()))
+        {
+            PoolState::Growing
+        } else if records.len() < pool.members.len() {
+            PoolState::Shrinking
+        } else {
+            PoolState::Steady
+        };
+        Self {
+            id: pool.id,
+            name: pool.spec.name.clone(),
+            version: pool.version,
+            state: doing,
+            reason: pool.trouble.as_ref().unwrap_or(&pool.reason).clone(),
+            size: pool.members.len(),
+            ready: records
+                .iter()
+                .flatten()
+                .filter(|one| one.state == ContainerState::Ready)
+                .count(),
+            digest: pool.digest.clone(),
+            created_at: pool.created_at,
+            spec: pool.spec.clone(),
+        }
+    }
+}
+
+impl SecretView {
+    /// Describes a secret and the agents that use it.
+    pub fn new(secret: &Secret, state: &State) -> Self {
+        Self::within(secret, state, &Scope::default())
+    }
+
+    /// Like [`Self::new`], but names only the agents in a scope.
+    #[doc(hidden)]
+    pub fn within(secret: &Secret, state: &State, scope: &Scope) -> Self {
+        let readers = state.readers(&InputKey::Secret(secret.name.clone()));
+        let readers = readers.filter(|agent| scope.covers(&agent.spec.name));
+        Self {
+            name: secret.name.clone(),
+            version: secret.version,
+            updated_at: secret.updated_at,
+            agents: readers.take(10).map(|agent| agent.spec.name.clone()).collect(),
+            latest_key: state.has_latest_key(secret),
+        }
+    }
+}
+
+impl AuditView {
+    /// Describes an audit record, with the current name of its container.
+    pub fn new(record: &AuditRecord, state: &State) -> Self {
+        let container = match record.by {
+            Principal::Runner { container, .. } => Some(container),
+            _ => None,
+        };
+        let (token, token_name, from) = match &record.by {
+            Principal::Token { id, name, from } => (Some(*id), Some(name.clone()), *from),
+            Principal::Member(member) => (Some(member.id), Some(member.name.clone()), member.from),
+            Principal::Runner { from, .. } => (None, None, Some(*from)),
+            _ => (None, None, None),
+        };
+        Self {
+            revision: record.revision,
+            at: record.at,
+            token,
+            token_name,
+            role: record.role,
+            identity: match &record.by {
+                Principal::Member(member) => member.identity.as_deref().cloned(),
+                _ => None,
+            },
+            container,
+            container_name: container.and_then(|id| Some(state.container(id)?.name.clone())),
+            from,
+            operation: record.operation.to_string(),
+            object: record.object.as_ref().map(ToString::to_string),
+            name: record.name.clone(),
+        }
+    }
+}
+
+impl MailboxView {
+    /// Describes a mailbox at the time `now`. Returns `None` for a mailbox of replies, which has no address.
+    pub fn new(id: &MailboxId, mailbox: &Mailbox, state: &State, now: Timestamp) -> Option<Self> {
+        let (usage, dead) = (mailbox.usage(), state.dead_letters_of(id));
+        let oldest_at = mailbox.messages().next().map(|oldest| oldest.at);
+        Some(Self {
+            address: state.address_of(id)?,
+            waiting: usage.messages,
+            in_flight: mailbox.taken(),
+            bytes: usage.bytes + dead.bytes,
+            dead_letters: dead.messages,
+            oldest_at,
+            oldest_age_seconds: oldest_at.map(|at| now.since(at).as_secs()),
+            subscriptions: mailbox.subscriptions().cloned().collect(),
+            policy: mailbox.policy,
+            counts: mailbox.counts,
+        })
+    }
+}
+
+impl From<&State> for HubStats {
+    fn from(state: &State) -> Self {
+        let totals = state.hub_totals();
+        Self {
+            waiting: totals.waiting.messages,
+            dead_letters: totals.dead.messages,
+            bytes: totals.bytes,
+            max_bytes: MAX_HUB_BYTES,
+            subscriptions: totals.subscriptions as u64,
+            inboxes: totals.inboxes as u64,
+            counts: totals.counts,
+        }
+    }
+}
+
+impl HubStats {
+    /// The totals of a scope. In namespaces, `counts` covers only the mailboxes that still exist.
+    #[doc(hidden)]
+    pub fn within(state: &State, scope: &Scope) -> Self {
+        if scope.is_cluster() {
+            return Self::from(state);
+        }
+        let names = scope.namespaces().iter();
+        let mut stats = Self {
+            waiting: 0,
+            dead_letters: state.count_dead_letters_in(scope),
+            bytes: names
+                .map(|name| state.namespace_usage(name.as_str()).mailbox_bytes)
+                .sum(),
+            max_bytes: MAX_HUB_BYTES,
+            subscriptions: 0,
+            inboxes: 0,
+            counts: LetterCounts::default(),
+        };
+        for (id, mailbox) in state.mailboxes_in(scope, MailboxId::FIRST) {
+            stats.waiting += mailbox.usage().messages;
+            stats.subscriptions += mailbox.subscriptions().count() as u64;
+            stats.inboxes += u64::from(matches!(id, MailboxId::Inbox(_)));
+            let (sum, more) = (&mut stats.counts, mailbox.counts);
+            sum.accepted += more.accepted;
+            sum.refused += more.refused;
+            sum.redelivered += more.redelivered;
+            sum.acknowledged += more.acknowledged;
+            sum.dead_lettered += more.dead_lettered;
+            sum.resent += more.resent;
+            sum.purged += more.purged;
+        }
+        stats
+    }
+}

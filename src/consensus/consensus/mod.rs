@@ -1,0 +1,46 @@
+//! Raft consensus: the replicated log, its snapshots, and the Raft requests between managers.
+//!
+//! This is the only module that uses openraft and sled. The rest of the program uses one handle, [`Consensus`], to propose
+//! a command, read the state (linearizably or from the local copy), watch it for changes, and find the leader.
+//!
+//! - Pending proposals are combined into one batch. The leader passes the batch to its local Raft core, and any other
+//!   manager forwards it to the leader in one frame.
+//! - A linearizable read joins the next ReadIndex round, which all pending reads on this manager share, and then waits
+//!   until the local state has applied that index.
+//! - An immutable [`State`] is published after each applied batch, so readers never block the state machine.
+
+mod cluster;
+mod core;
+mod deprecated;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod handle;
+pub mod log_store;
+mod metrics;
+mod replication;
+pub mod snapshot_store;
+mod start;
+mod storage;
+#[cfg(test)]
+mod tests;
+mod types;
+
+#[doc(hidden)]
+pub use self::storage::tables::TableWatches;
+pub use self::{
+    cluster::{
+        bootstrap::BootstrapMode,
+        clocks::Clock,
+        recovery::RecoveredState,
+        status::{Fatal, Halt},
+        vitals::Vitals,
+    },
+    deprecated::*,
+    error::{MembershipError, ProposeError, ReadError},
+    handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
+    replication::{requests::FetchStatusRequest, runtime::Runtime, shared_read::SharedRead},
+    start::{Options, RaftSettings, Running, StartError, Stores},
+    storage::pressure::{Level, Levels, ResourceProbe},
+    types::TypeConfig,
+};
+use crate::errors::consensus as error;

@@ -1,0 +1,298 @@
+//! Applies an agent's `container` settings to the containers of its pool: networks, mounts, published ports and files.
+//!
+//! Every step may be repeated until the container has started. Named volumes are never removed.
+
+use std::{collections::HashMap, io, time::Duration};
+
+use bollard::{
+    body_try_stream,
+    models::{
+        self, ContainerCreateBody, EndpointSettings, MountTypeEnum, MountVolumeOptions,
+        MountVolumeOptionsDriverConfig, NetworkConnectRequest, NetworkCreateRequest, PortBinding,
+    },
+    query_parameters::UploadToContainerOptionsBuilder,
+};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use tokio::{sync::Mutex, time::timeout};
+
+use super::{
+    connection::error::CallError,
+    pools::{PoolEngine, PoolError, changed, of_making},
+};
+use crate::model::{BundleId, ContainerSpec, MAX_CONTAINER_ENTRIES, Mount, MountKind, Pool};
+
+/// The time limit for copying a project's files into a container.
+const COPY: Duration = Duration::from_secs(600);
+
+/// The content of a bundle, or `None` if the managers have lost it.
+type Content = Option<BoxStream<'static, io::Result<Bytes>>>;
+
+/// Whether a pool's containers have the machine's own network, which cannot be combined with others.
+fn has_host_network(pool: &Pool) -> bool {
+    pool.spec
+        .network
+        .as_ref()
+        .is_some_and(|network| network.as_str() == "host")
+}
+
+impl PoolEngine {
+    /// Adds the settings of a pool's agent to the request that creates a container. `network` is that of its project.
+    pub(super) async fn configure(
+        &self,
+        body: &mut ContainerCreateBody,
+        pool: &Pool,
+        network: Option<&str>,
+    ) -> Result<(), PoolError> {
+        let Some(spec) = pool.container.as_deref() else {
+            return Ok(());
+        };
+        // The engine would create a missing one.
+        for Mount { source, .. } in spec.mounts.iter().filter(|one| one.kind == MountKind::External) {
+            match changed(self.connection.docker.inspect_volume(source)).await {
+                Err(error) if error.is_not_found() => {
+                    return Err(PoolError::Engine(format!(
+                        "the external volume `{source}` does not exist: run `docker volume create {source}` there"
+                    )));
+                }
+                found => drop(found?),
+            }
+        }
+        let kept = self
+            .image_volumes(pool, body.image.as_deref().unwrap_or_default())
+            .await?;
+        let (paths, others): (Vec<_>, Vec<_>) = spec
+            .mounts
+            .iter()
+            .chain(&kept)
+            .partition(|one| one.kind == MountKind::Host);
+        // Unlike a mount, a bind creates a missing directory, as Compose does.
+        let bind = |one: &Mount| {
+            format!(
+                "{}:{}:{}",
+                one.source,
+                one.target,
+                if one.read_only { "ro" } else { "rw" }
+            )
+        };
+        let mut labels = HashMap::new();
+        for one in spec.mounts.iter().filter(|one| one.seed.is_some()) {
+            let volume = project_volume(one, network)?;
+            if let Some(seeding) = self.begin_seeding(&volume).await? {
+                labels.insert(volume, seeding);
+            }
+        }
+        let host = body.host_config.get_or_insert_default();
+        host.binds = Some(paths.into_iter().map(bind).collect());
+        host.mounts = Some(
+            others
+                .into_iter()
+                .map(|one| mount(one, network, &labels))
+                .collect::<Result<_, _>>()?,
+        );
+        host.extra_hosts = Some(spec.extra_hosts.clone());
+        host.cap_add = Some(spec.cap_add.clone());
+        host.privileged = Some(spec.privileged);
+        host.shm_size = i64::try_from(spec.shm_bytes)
+            .ok()
+            .filter(|bytes| *bytes > 0)
+            .or(host.shm_size);
+        if !has_host_network(pool) {
+            let ports = port_bindings(spec);
+            body.exposed_ports = Some(ports.keys().map(|port| (port.clone(), HashMap::new())).collect());
+            host.port_bindings = Some(ports);
+        }
+        body.hostname.clone_from(&spec.hostname);
+        body.user.clone_from(&spec.user);
+        Ok(())
+    }
+
+    /// The project's volumes for the `VOLUME` paths of an image, if the spec asks for them.
+    #[doc(hidden)]
+    pub async fn image_volumes(&self, pool: &Pool, image: &str) -> Result<Vec<Mount>, PoolError> {
+        let Some(spec) = pool.container.as_ref().filter(|spec| spec.keeps_image_volumes) else {
+            return Ok(Vec::new());
+        };
+        let config = self.connection.inspect_image(image).await?.config;
+        let paths = config
+            .and_then(|config| config.volumes)
+            .unwrap_or_default()
+            .into_keys();
+        let agent = pool.spec.service_agent().unwrap_or_default();
+        Ok(paths
+            .filter(|path| !spec.has_mount_at(path) && !Mount::is_disposable(path))
+            .take(MAX_CONTAINER_ENTRIES)
+            .map(|path| Mount::unnamed_volume(agent, &path))
+            .collect())
+    }
+
+    /// Connects a created container to its networks, and unpacks its `files` and the seeds of new volumes.
+    #[doc(hidden)]
+    pub async fn equip(
+        &self,
+        pool: &Pool,
+        name: &str,
+        network: Option<&str>,
+        read: &(dyn Fn(BundleId) -> Content + Sync),
+        turn: &Mutex<()>,
+    ) -> Result<(), PoolError> {
+        let Some(spec) = pool.container.as_deref() else {
+            return Ok(());
+        };
+        if !has_host_network(pool) {
+            if let Some(network) = network.filter(|_| !spec.aliases.is_empty()) {
+                let id = self.provide_network(network, turn).await?;
+                self.connect(name, &id, spec).await?;
+            }
+            for network in &spec.networks {
+                if self.find_network(network.as_str()).await?.is_none() {
+                    return Err(PoolError::Engine(format!(
+                        "the external network `{network}` does not exist: create it with `quorate engine network`"
+                    )));
+                }
+                self.connect(name, network.as_str(), spec).await?;
+            }
+        }
+        // A mount without a seed ends the seeding too, because its program is about to use the volume.
+        let mut volumes = Vec::from_iter(spec.mounts.iter().filter(|one| one.kind == MountKind::Volume));
+        volumes.sort_by_key(|one| one.seed.is_none());
+        for one in volumes {
+            let unpack = async {
+                match one.seed {
+                    Some(seed) => self.unpack(name, read(seed)).await,
+                    None => Ok(()),
+                }
+            };
+            let volume = project_volume(one, network)?;
+            self.finish_seeding(&volume, unpack, turn).await?;
+        }
+        match spec.files {
+            Some(files) => self.unpack(name, read(files)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn unpack(&self, name: &str, files: Content) -> Result<(), PoolError> {
+        let lost = "no reachable manager has an intact copy of the mounted files: run `quorate apply` again";
+        let body = body_try_stream(files.ok_or_else(|| PoolError::Engine(lost.into()))?);
+        let options = UploadToContainerOptionsBuilder::new().path("/").build();
+        let docker = self.connection.docker.clone().with_timeout(COPY);
+        let copied = timeout(COPY, docker.upload_to_container(name, Some(options), body)).await;
+        if let Err(error) = copied.map_err(|_| CallError::TimedOut)? {
+            let why = PoolError::from(CallError::from(error));
+            return Err(PoolError::Engine(format!(
+                "cannot copy the mounted files, whose targets must not be in a read-only volume: {why}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The id of the network with this name. Engines before version 25 allow duplicates, so every leader picks the same one.
+    async fn find_network(&self, name: &str) -> Result<Option<String>, CallError> {
+        let mut first = None::<String>;
+        let listed = self.connection.networks(|one| {
+            if one.name.as_deref() == Some(name) {
+                first = first.take().into_iter().chain(one.id).min();
+            }
+            Ok(())
+        });
+        listed.await.map(|()| first)
+    }
+
+    async fn provide_network(&self, name: &str, turn: &Mutex<()>) -> Result<String, PoolError> {
+        if let Some(id) = self.find_network(name).await? {
+            return Ok(id);
+        }
+        let _turn = turn.lock().await;
+        if let Some(id) = self.find_network(name).await? {
+            return Ok(id);
+        }
+        let request = NetworkCreateRequest {
+            name: name.to_owned(),
+            // The route to the managers and the published ports then stay on the image policy's network.
+            internal: Some(true),
+            ..Default::default()
+        };
+        let created = changed(self.connection.docker.create_network(request)).await;
+        Ok(created.map_err(of_making)?.id)
+    }
+
+    async fn connect(&self, container: &str, network: &str, spec: &ContainerSpec) -> Result<(), PoolError> {
+        let request = NetworkConnectRequest {
+            container: Some(container.to_owned()),
+            endpoint_config: Some(EndpointSettings {
+                aliases: Some(spec.aliases.clone()),
+                ..Default::default()
+            }),
+        };
+        match changed(self.connection.docker.connect_network(network, request)).await {
+            Err(CallError::Refused { words, .. }) if words.contains("already") => Ok(()),
+            connected => connected.map_err(of_making),
+        }
+    }
+
+    /// Releases the subnet of a project that has left the engine. The engine refuses while a container is still connected, and the
+    /// removal of that container tries again.
+    #[doc(hidden)]
+    pub async fn remove_project_network(&self, name: &str) {
+        if let Err(error) = changed(self.connection.docker.remove_network(name)).await {
+            tracing::debug!(network = name, %error, "a project's network was not removed");
+        }
+    }
+}
+
+fn port_bindings(spec: &ContainerSpec) -> models::PortMap {
+    let mut all = models::PortMap::new();
+    for one in &spec.publish {
+        let port = format!("{}/{}", one.port, if one.udp { "udp" } else { "tcp" });
+        all.entry(port)
+            .or_default()
+            .get_or_insert_default()
+            .push(PortBinding {
+                host_ip: one.host_ip.clone(),
+                host_port: (one.host_port > 0).then(|| one.host_port.to_string()),
+            });
+    }
+    all
+}
+
+/// The engine's name for a mount of kind `volume`.
+fn project_volume(mount: &Mount, network: Option<&str>) -> Result<String, PoolError> {
+    let prefix = network.ok_or_else(|| PoolError::Engine("the project has no engine yet".into()))?;
+    Ok(format!("{prefix}.{}", mount.source))
+}
+
+/// `labels` has the labels of new volumes, by their names on the engine.
+fn mount(
+    mount: &Mount,
+    network: Option<&str>,
+    labels: &HashMap<String, HashMap<String, String>>,
+) -> Result<models::Mount, PoolError> {
+    let source = match mount.kind {
+        MountKind::Volume => Some(project_volume(mount, network)?),
+        _ => Some(mount.source.clone()).filter(|source| !source.is_empty()),
+    };
+    let driver = MountVolumeOptionsDriverConfig {
+        name: Some("local".into()),
+        options: Some(mount.driver_opts.clone().into_iter().collect()),
+    };
+    let options = MountVolumeOptions {
+        no_copy: Some(mount.kind == MountKind::Empty || mount.seed.is_some()),
+        labels: source.as_ref().and_then(|name| labels.get(name)).cloned(),
+        driver_config: (!mount.driver_opts.is_empty()).then_some(driver),
+        ..Default::default()
+    };
+    let is_volume = mount.kind != MountKind::Tmpfs;
+    Ok(models::Mount {
+        typ: Some(if is_volume {
+            MountTypeEnum::VOLUME
+        } else {
+            MountTypeEnum::TMPFS
+        }),
+        source,
+        target: Some(mount.target.clone()),
+        read_only: Some(mount.read_only),
+        volume_options: is_volume.then_some(options),
+        ..Default::default()
+    })
+}

@@ -1,0 +1,170 @@
+//! Puts two connections together: that of a caller, and that of whom it calls.
+//!
+//! Nothing more is read than the other side takes, and each direction ends by itself. Unlike `copy_bidirectional` it does not lose
+//! the answer of a target that has stopped reading, and it gives up on a side that takes nothing.
+
+use std::{io, pin::pin, time::Duration};
+
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, sink, split},
+    sync::Notify,
+    time::timeout,
+};
+
+use super::GATEWAY_IDLE;
+
+/// Bytes of each direction's buffer.
+const BUFFER: usize = 16 << 10;
+
+/// For a side to take one buffer.
+const STALLED: Duration = Duration::from_secs(120);
+
+/// Without a byte in either direction.
+const SILENT: Duration = Duration::from_secs(300);
+
+/// For the caller to take what a target has said before its connection broke. A stream that is cut loses what was not read.
+const LINGER: Duration = Duration::from_secs(1);
+
+enum Broke {
+    Reading(io::Error),
+    Writing(io::Error),
+}
+
+/// Carries bytes until both directions have ended.
+///
+/// # Errors
+/// When a side breaks, takes nothing for two minutes, or both are silent for five.
+pub async fn splice(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    splice_within(caller, target, STALLED, SILENT).await
+}
+
+/// Like [`splice`], for a caller that enforces the agent's own timeout.
+#[doc(hidden)]
+pub async fn splice_for_gateway(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    splice_within(caller, target, GATEWAY_IDLE, GATEWAY_IDLE).await
+}
+
+async fn splice_within(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+    stalled: Duration,
+    silent: Duration,
+) -> io::Result<()> {
+    let ((mut from_caller, to_caller), (from_target, to_target)) = (split(caller), split(target));
+    let moved = Notify::new();
+    let up = async {
+        let mut carried = carry(&mut from_caller, to_target, &moved, stalled).await;
+        if matches!(&carried, Err(Broke::Writing(error)) if error.kind() != io::ErrorKind::TimedOut) {
+            // A server may answer and close before it has read all. The other direction says how it ended.
+            carried = timeout(stalled, carry(&mut from_caller, sink(), &moved, stalled))
+                .await
+                .unwrap_or(carried);
+        }
+        carried.map_err(|(Broke::Reading(error) | Broke::Writing(error))| error)
+    };
+    let down = async {
+        match carry(from_target, to_caller, &moved, stalled).await {
+            Ok(()) => Ok(()),
+            Err(Broke::Writing(error)) => Err(error),
+            Err(Broke::Reading(error)) => {
+                tokio::time::sleep(LINGER).await;
+                Err(error)
+            }
+        }
+    };
+    let silent = async { while timeout(silent, moved.notified()).await.is_ok() {} };
+    tokio::select! {
+        both = async { tokio::try_join!(up, down) } => both.map(drop),
+        () = silent => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+async fn carry(
+    from: impl AsyncRead,
+    to: impl AsyncWrite,
+    moved: &Notify,
+    stalled: Duration,
+) -> Result<(), Broke> {
+    let (mut from, mut to, mut buffer) = (pin!(from), pin!(to), vec![0; BUFFER]);
+    loop {
+        let size = from.read(&mut buffer).await.map_err(Broke::Reading)?;
+        let written = async {
+            if size == 0 {
+                return to.shutdown().await;
+            }
+            to.write_all(&buffer[..size]).await?;
+            to.flush().await
+        };
+        let written = timeout(stalled, written).await;
+        written
+            .unwrap_or_else(|late| Err(late.into()))
+            .map_err(Broke::Writing)?;
+        if size == 0 {
+            return Ok(());
+        }
+        moved.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{DuplexStream, duplex},
+        task::JoinHandle,
+        time::Instant,
+    };
+
+    use super::*;
+
+    fn spliced() -> (DuplexStream, DuplexStream, JoinHandle<io::Result<()>>) {
+        let ((caller, near), (far, target)) = (duplex(1024), duplex(1024));
+        (caller, target, tokio::spawn(splice(near, far)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_answer_of_a_target_that_stopped_reading_arrives() {
+        let (mut caller, mut target, task) = spliced();
+        target.write_all(b"too large").await.unwrap();
+        drop(target);
+        caller.write_all(&vec![0; 1 << 20]).await.unwrap();
+        caller.shutdown().await.unwrap();
+        let mut answer = String::new();
+        caller.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(answer, "too large");
+        task.await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_side_that_never_reads_holds_one_buffer_and_is_given_up() {
+        let ((_caller, mut target, task), began) = (spliced(), Instant::now());
+        let mut written = 0;
+        while let Ok(size) = target.write(&[0; 1024]).await {
+            written += size;
+        }
+        assert!(written <= BUFFER + 2 * 1024, "{written}");
+        assert_eq!(task.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert!((STALLED..SILENT).contains(&began.elapsed()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_half_that_stays_open_in_silence_is_given_up() {
+        let (_caller, target, task) = spliced();
+        drop(target);
+        assert_eq!(task.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_target_of_the_gateway_may_take_an_hour_to_read_its_request() {
+        let ((mut caller, near), (far, mut target)) = (duplex(4096), duplex(1024));
+        tokio::spawn(splice_for_gateway(near, far));
+        caller.write_all(&[0; 4096]).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        target.read_exact(&mut [0; 4096]).await.unwrap();
+    }
+}

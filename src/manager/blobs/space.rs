@@ -1,0 +1,74 @@
+//! Publishes how full the storage limits are, and evicts unused bundles when the quota or this manager's disk runs short.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use metrics::gauge;
+use tokio::time::{Instant, sleep};
+
+use super::{Blobs, store::blocking};
+use crate::{
+    command::{BundleCommand, Command, Principal},
+    state::{Limit, State},
+    telemetry::LIMIT_USAGE,
+};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Uploads leave this much of a disk, or a quarter of a small one. It is twice the reserve at which consensus refuses other writes.
+const HEADROOM: u64 = 128 << 20;
+
+impl Blobs {
+    /// Whether this manager's disk can take `bytes` from a client, and still has room for other writes and two snapshots.
+    #[doc(hidden)]
+    pub fn has_disk_space(&self, bytes: u64) -> bool {
+        let needed = bytes + 2 * self.consensus.state().bytes();
+        let disk = self.consensus.vitals().disk;
+        disk.is_none_or(|disk| disk.free >= needed + HEADROOM.min(disk.size / 4))
+    }
+
+    /// Proposes the eviction of a batch of unused bundles, if there are any.
+    #[doc(hidden)]
+    pub async fn evict_bundles(&self) {
+        let is_due = self
+            .consensus
+            .state()
+            .evictable_bundles(SystemTime::now().into())
+            .next()
+            .is_some();
+        let evict = Command::Bundle(BundleCommand::Evict);
+        if is_due && let Err(error) = self.consensus.propose(Principal::Manager, None, evict).await {
+            tracing::debug!(%error, "the eviction of unused bundles was not confirmed");
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn watch_space(self: Arc<Self>) {
+        loop {
+            let (began, state, quota) = (Instant::now(), self.consensus.state(), self.quota);
+            let is_short = blocking(move || Ok(publish_usage(&state, quota))).await;
+            // The scan grows with the cluster, and may take 2 % of a processor.
+            let pause = INTERVAL.max(began.elapsed() * 50).min(INTERVAL * 12);
+            if is_short.unwrap_or(false) || !self.has_disk_space(0) {
+                self.evict_bundles().await;
+            }
+            sleep(pause).await;
+        }
+    }
+}
+
+/// Sets the metric of each limit. Returns whether a limit on bundles is nearly reached.
+fn publish_usage(state: &State, quota: u64) -> bool {
+    let (mut highest, mut is_short) = ([0.0_f64; Limit::ALL.len()], false);
+    for usage in state.limit_usage(quota) {
+        let ratio = &mut highest[usage.limit as usize];
+        *ratio = ratio.max(usage.ratio());
+        is_short |= usage.is_near() && matches!(usage.limit, Limit::BlobQuota | Limit::Bundles);
+    }
+    for limit in Limit::ALL {
+        gauge!(LIMIT_USAGE, "limit" => limit.label()).set(highest[limit as usize]);
+    }
+    is_short
+}

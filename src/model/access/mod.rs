@@ -1,7 +1,0 @@
-//! Access control: namespaces, API and join tokens, single sign-on, certificate authorities and pinned public keys.
-
-pub(super) mod authority;
-pub(super) mod namespace;
-pub(super) mod pin;
-pub(super) mod sso;
-pub(super) mod token;

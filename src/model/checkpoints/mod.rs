@@ -1,8 +1,0 @@
-//! Checkpoints, which are the saved state of agents' replicas, and the blobs (files outside the Raft log) that
-//! store checkpoints and large messages.
-
-pub(super) mod blob;
-pub(super) mod blob_owner;
-pub(super) mod checkpoint;
-#[cfg(feature = "program")]
-pub mod digest;

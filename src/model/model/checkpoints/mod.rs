@@ -1,0 +1,7 @@
+//! Checkpoints, which are the saved state of agents' replicas, and the blobs (files outside the Raft log) that
+//! store checkpoints and large messages.
+
+pub(super) mod blob;
+pub(super) mod blob_owner;
+pub(super) mod checkpoint;
+pub mod digest;

@@ -1,0 +1,8 @@
+//! Chooses which replicas of agents to move next, and to which containers, for drains, rollouts, preemptions and rebalances.
+
+#[doc(hidden)]
+pub mod departure;
+pub(super) mod drain;
+pub(super) mod rebalance;
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,52 @@
+//! The scheduler and the other planners, which compute decisions from a state without changing it.
+//!
+//! They decide where replicas are placed, why one is pending, which ones move, how pools (containers that Quorate creates on demand)
+//! grow, when missed heartbeats make a container suspect or lost, and when so many machines are unresponsive that the circuit
+//! breaker opens and slows down failover.
+//!
+//! Planning is pure, like `state`: a plan is a function of a snapshot. It may be stale by the time it is proposed, so the state
+//! machine checks each assignment to a container and each failure detection decision again against the current state.
+
+#![deny(clippy::disallowed_types, clippy::disallowed_methods)]
+
+mod agents;
+mod deprecated;
+mod liveness;
+mod migrations;
+mod pool;
+mod reclaim;
+
+#[doc(hidden)]
+pub use self::{agents::dry_run::dry_run_in, pool::Growth};
+pub use self::{
+    agents::{
+        dry_run::dry_run,
+        explain::{Verdict, explain},
+        load::Load,
+        place::{Plan, Planner, Waiting},
+        waits::{Wait, Waits},
+    },
+    deprecated::*,
+    liveness::{
+        breaker::{Quiet, Tally, tally},
+        health::{Health, LivenessTransition, judge, verdict},
+    },
+    migrations::{
+        drain::{drains, handovers, target},
+        rebalance::{RebalancePlan, imbalance, rebalance},
+    },
+    pool::{Demand, demands, replacement},
+};
+#[doc(hidden)]
+pub use self::{migrations::departure::departure, pool::growths};
+
+#[cfg(test)]
+mod namespace_tests;
+#[cfg(test)]
+mod pool_tests;
+#[cfg(test)]
+mod script_tests;
+#[cfg(test)]
+mod service_tests;
+#[cfg(test)]
+mod worker_tests;
