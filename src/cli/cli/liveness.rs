@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 
 use super::{
     CliError, Context,
-    access::token::lifetime,
     output::{Row, or_dash},
 };
 use crate::{
@@ -15,6 +14,7 @@ use crate::{
         types::{LivenessView, LivenessWindows},
     },
     model::Revision,
+    terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate cluster liveness`.

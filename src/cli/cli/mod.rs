@@ -8,7 +8,6 @@ mod access;
 mod agents;
 mod args;
 mod cluster;
-mod compose;
 mod configs;
 mod connection;
 mod containers;
@@ -28,9 +27,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 pub use self::deprecated::*;
-use self::output::{Format, Output, error::CliError};
+use self::output::{Format, Output};
 pub use self::{args::help::with_examples, cluster::snapshot::Restore, connection::connect::Connect};
-use crate::{client::Client, model::text::escaped};
+use crate::{client::Client, model::text::escaped, terminal::error::CliError};
 
 /// What scripts may rely on, for `--help`.
 pub const EXIT_CODES: &str = "\

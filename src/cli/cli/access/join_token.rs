@@ -2,7 +2,6 @@
 
 use clap::{Subcommand, ValueEnum};
 
-use super::token::lifetime;
 use crate::{
     cli::{
         CliError, Context,
@@ -10,7 +9,6 @@ use crate::{
             confirm::ConfirmArgs,
             listing::{Labelled, Listing},
             names::NamedKind,
-            units::{cpu, size},
         },
         containers::container::{labels, pair},
         output::{Row, end, or_dash, word},
@@ -20,6 +18,7 @@ use crate::{
         types::{JoinTokenRequest, JoinTokenView},
     },
     model::{JoinRole, NamePattern, Resources},
+    terminal::units::{cpu, lifetime, size},
 };
 
 /// The subcommands of `quorate cluster join-token`.

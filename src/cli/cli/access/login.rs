@@ -11,7 +11,7 @@ use super::sso::sign_in::{self, SignInArgs};
 use crate::{
     cli::{
         CliError, Global,
-        args::prefix::{Prefix, uncovered},
+        args::prefix::uncovered,
         cluster::setup::invite,
         connection::{
             connect::Target,
@@ -23,6 +23,7 @@ use crate::{
     client::{Client, types::TokenRequest},
     dns,
     model::{Name, NamespaceName, Role, TokenId, error_chain},
+    prefix::Prefix,
     security::{self, Admission, Fingerprint, Invitation},
 };
 

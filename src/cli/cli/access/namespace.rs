@@ -8,7 +8,6 @@ use crate::{
         args::{
             confirm::ConfirmArgs,
             listing::{Labelled, Listing},
-            units::{cpu, size},
         },
         output::{Output, Row, age, aligned, bytes, or_dash, print},
     },
@@ -17,6 +16,7 @@ use crate::{
         types::{CapturedNames, NamespaceView},
     },
     model::{Constraints, HostPattern, Name, NamespaceName, NamespaceSpec},
+    terminal::units::{cpu, size},
 };
 
 /// How often an update is retried on a namespace that changed between the read and the write.

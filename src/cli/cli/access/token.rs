@@ -18,6 +18,7 @@ use crate::{
         types::{CallerTokenRequest, ScopedTokenRequest, TokenView},
     },
     model::{Name, NamePattern, NamespaceName, Role, hub::AddressPattern},
+    terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate token`.
@@ -93,31 +94,6 @@ fn callable(text: &str) -> Result<AddressPattern, String> {
     agents
         .map(AddressPattern::Agents)
         .map_err(|error| error.to_string())
-}
-
-/// Seconds out of `90`, `90s`, `30m`, `12h` or `7d`.
-pub(in crate::cli) fn lifetime(text: &str) -> Result<u64, String> {
-    let refused = || format!("`{text}` is not a valid duration; use a value such as 90s, 30m, 12h or 7d");
-    if let Ok(seconds @ 1..) = text.parse::<u64>() {
-        return Ok(seconds);
-    }
-    // Each unit occurs at most once, and the larger ones come first: `1h30m`.
-    let (mut rest, mut total) = (text, 0_u64);
-    for (unit, factor) in [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)] {
-        if let Some((number, after)) = rest.split_once(unit) {
-            let seconds = number
-                .parse::<u64>()
-                .ok()
-                .and_then(|number| number.checked_mul(factor));
-            total = seconds
-                .and_then(|seconds| total.checked_add(seconds))
-                .ok_or_else(refused)?;
-            rest = after;
-        }
-    }
-    Some(total)
-        .filter(|total| rest.is_empty() && *total > 0)
-        .ok_or_else(refused)
 }
 
 impl Row for TokenView {
@@ -229,40 +205,6 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
                 output.changed(&format!("token {id} was revoked"), &changed)
             };
             NamedKind::Token.each(client, &names.all, sure.into(), act).await
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lifetimes_are_read() {
-        for (text, seconds) in [
-            ("90", 90),
-            ("90s", 90),
-            ("30m", 1800),
-            ("12h", 43_200),
-            ("7d", 604_800),
-            ("1h30m", 5400),
-            ("1m0s", 60),
-        ] {
-            assert_eq!(lifetime(text), Ok(seconds));
-        }
-        for bad in [
-            "",
-            "0",
-            "0h",
-            "h",
-            "1w",
-            "-1h",
-            "30m1h",
-            "1m30",
-            "500ms",
-            "99999999999999999999d",
-        ] {
-            assert!(lifetime(bad).is_err(), "{bad}");
         }
     }
 }

@@ -15,15 +15,15 @@ use crate::{
         CliError, Context,
         args::{
             confirm::ConfirmArgs,
-            input,
             listing::{Labelled, Listing},
         },
         containers::container::condition,
-        output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw, progress},
+        output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw},
     },
     client::{Client, Page, types::CheckpointView},
     model::{MAX_BLOB_BYTES, Revision, error_chain},
     security::files::{self, Access},
+    terminal::{input, progress},
 };
 
 /// The subcommands of `quorate agent checkpoint`.

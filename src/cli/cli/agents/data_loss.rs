@@ -16,11 +16,10 @@ use crate::{
     cli::{
         CliError,
         args::confirm::{agreed, can_ask},
-        compose::PROJECT_LABEL,
-        deploy::LAUNCHER,
     },
     client::{Client, ExecTarget},
     model::{AgentSpec, ExecOutput, Mount, MountKind, error_chain, text::escaped},
+    project::{compose::PROJECT_LABEL, infer::commands::LAUNCHER},
 };
 
 /// How long one replica is searched, and how many are searched at a time.

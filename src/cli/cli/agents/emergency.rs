@@ -9,13 +9,12 @@ use super::wait::{LAST_LOOK, LOOK};
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
         args::{
             confirm::ConfirmArgs,
             listing::{Labelled, Listing},
         },
         connection::timeouts::patiently,
-        output::{Row, age, aligned, moment, print, progress::Lines},
+        output::{Row, age, aligned, moment, print},
     },
     client::{
         Client,
@@ -25,6 +24,7 @@ use crate::{
         },
     },
     model::{Constraints, EmergencyStopId, Name},
+    terminal::{progress::Lines, units::lifetime},
 };
 
 /// The subcommands of `quorate emergency`.

@@ -5,10 +5,11 @@ use std::{fs, path::Path};
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::{documents, forms, spec::SpecArgs};
+use super::spec::SpecArgs;
 use crate::{
-    cli::{CliError, compose::variables::Variables},
+    cli::CliError,
     model::{AgentSpec, Name},
+    project::spec::{documents, forms, variables::Variables},
 };
 
 fn parse(name: &str, text: &str) -> Result<Value, String> {

@@ -14,12 +14,12 @@ use super::{
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
         connection::timeouts::{self, patiently},
         interrupt::{self, Interrupts},
     },
     client::{AgentAction, Client, Condition},
     model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
+    terminal::units::lifetime,
 };
 
 /// What to run.

@@ -4,11 +4,9 @@ pub(super) mod apply;
 pub(super) mod checkpoint;
 pub(super) mod data_loss;
 pub(super) mod digest;
-pub(super) mod documents;
 pub(super) mod emergency;
 #[cfg(test)]
 mod file_tests;
-pub(super) mod forms;
 mod forward;
 pub(super) mod goal;
 pub(super) mod job;
@@ -16,6 +14,7 @@ mod logs;
 mod replace;
 mod rows;
 pub(super) mod spec;
+mod upload;
 pub(super) mod wait;
 
 use clap::{Args, Subcommand};
@@ -28,7 +27,6 @@ use self::{
 };
 use super::{
     CliError, Context,
-    access::token::lifetime,
     args::{
         confirm::ConfirmArgs,
         listing::{Labelled, Listing},
@@ -42,6 +40,7 @@ use super::{
 use crate::{
     client::{AgentAction, Client, ClientError, ExecTarget, Page, types::AgentView},
     model::{Generation, Name, Revision},
+    terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate agent`.

@@ -5,23 +5,24 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{documents, forms};
 use crate::{
-    cli::{
-        CliError,
-        args::{
-            input,
-            prefix::Prefix,
-            units::{cpu, seconds, size},
-        },
-        compose::{
+    cli::{CliError, containers::container::pair},
+    model::Constraints,
+    prefix::Prefix,
+    project::{
+        compose::is_compose,
+        options::SpecFlags,
+        spec::{
+            Fields, documents,
             env_file::{self, Syntax},
-            is_compose,
+            forms, is_collection, not_a_spec,
             variables::{Pairs, Variables},
         },
-        containers::container::pair,
     },
-    model::{AgentSpec, Constraints, Name, text::escaped, unknown_field, unknown_variant},
+    terminal::{
+        input,
+        units::{cpu, seconds, size},
+    },
 };
 
 const STRATEGIES: [&str; 6] = [
@@ -160,20 +161,9 @@ pub struct SpecArgs {
     pub(in crate::cli) prefix: Prefix,
 }
 
-/// Fields of a spec, as merge patches (RFC 7386) in their order.
-pub struct Fields {
-    pub patches: Vec<Value>,
-    /// Where they come from, for errors.
-    source: String,
-    /// Shown if the fields are used as a whole spec. In an update, a null removes a variable on purpose.
-    warnings: Vec<String>,
-    /// The prefix that has been added to the names in `patches`.
-    prefix: Prefix,
-}
-
 impl SpecArgs {
     /// Reads the file, once: it may be standard input.
-    pub fn read(&self) -> Result<Fields, CliError> {
+    pub(in crate::cli) fn read(&self) -> Result<Fields, CliError> {
         let source = self
             .file
             .as_deref()
@@ -194,31 +184,6 @@ impl SpecArgs {
             from_file = all.remove(0);
         }
         self.read_over(from_file, source)
-    }
-
-    /// The fields of a parsed document, with the flags on top. `source` names the document in errors.
-    pub fn read_over(&self, document: Value, source: String) -> Result<Fields, CliError> {
-        let mut variables = Variables::of_process();
-        let mut fields = if self.interpolate {
-            Fields::interpolated(document, source, &mut variables)?
-        } else {
-            Fields::of(document, source)?
-        };
-        let syntax = if self.interpolate {
-            Syntax::Interpolated
-        } else {
-            Syntax::Literal
-        };
-        let mut env = Pairs::new();
-        for path in &self.env_file {
-            env_file::read(path, syntax, &mut variables, &mut env)?;
-            require_set(path, &mut variables)?;
-        }
-        fields
-            .patches
-            .extend((!env.is_empty()).then(|| json!({"env": env})));
-        fields.patches.extend(self.flags()?);
-        Ok(fields.prefixed(&self.prefix))
     }
 
     /// The flags as patches, without those that name a file.
@@ -301,86 +266,29 @@ impl SpecArgs {
     }
 }
 
-impl Fields {
-    /// The fields of one document, in any form that [`forms`] accepts.
-    pub fn of(mut document: Value, source: String) -> Result<Self, CliError> {
-        forms::normalize(&mut document).map_err(|why| not_a_spec(&source, &why))?;
-        Ok(Self::normalized(document, source))
-    }
-
-    /// As [`Self::of`], with variables substituted.
-    pub(in crate::cli) fn interpolated(
-        mut document: Value,
-        source: String,
-        variables: &mut Variables,
-    ) -> Result<Self, CliError> {
-        forms::normalize_with(&mut document, variables).map_err(|why| not_a_spec(&source, &why))?;
-        Ok(Self::normalized(document, source))
-    }
-
-    /// The fields of a Compose service, with the normalized ones of its `x-quorate` on top.
-    pub fn translated(service: Value, extension: Value, source: String) -> Result<Self, CliError> {
-        let mut fields = Self::of(service, source)?;
-        fields.patches.push(extension);
-        Ok(fields)
-    }
-
-    fn normalized(document: Value, source: String) -> Self {
-        Self {
-            warnings: forms::warnings(&document),
-            patches: vec![document],
-            source,
-            prefix: Prefix::default(),
+impl SpecFlags for SpecArgs {
+    fn read_over(&self, document: Value, source: String) -> Result<Fields, CliError> {
+        let mut variables = Variables::of_process();
+        let mut fields = if self.interpolate {
+            Fields::interpolated(document, source, &mut variables)?
+        } else {
+            Fields::of(document, source)?
+        };
+        let syntax = if self.interpolate {
+            Syntax::Interpolated
+        } else {
+            Syntax::Literal
+        };
+        let mut env = Pairs::new();
+        for path in &self.env_file {
+            env_file::read(path, syntax, &mut variables, &mut env)?;
+            require_set(path, &mut variables)?;
         }
-    }
-
-    /// Adds a namespace's prefix to the names in these fields.
-    pub(in crate::cli) fn prefixed(mut self, prefix: &Prefix) -> Self {
-        prefix.add_to_patches(&mut self.patches);
-        self.prefix = prefix.clone();
-        self
-    }
-
-    /// The spec of these fields alone. It gets the name if they have none.
-    pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, CliError> {
-        self.warn();
-        let name = name.map(|name| self.prefix.full_name(&name)).transpose()?;
-        self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
-    }
-
-    pub(in crate::cli) fn warn(&self) {
-        for warning in &self.warnings {
-            eprintln!("warning: {}", escaped(&format!("{}: {warning}", self.source)));
-        }
-    }
-
-    /// A spec with these fields changed. `sent` is the same spec as the manager sent it.
-    pub fn over(&self, spec: &AgentSpec, sent: &Value) -> Result<Value, CliError> {
-        let known = json!(spec);
-        if known == *sent {
-            return Ok(json!(self.spec(known)?));
-        }
-        // The fields must be known ones, but only the newer manager can check the whole spec.
-        self.unchecked(known)?;
-        Ok(self.patched(sent.clone()))
-    }
-
-    fn patched(&self, mut whole: Value) -> Value {
-        self.patches.iter().for_each(|patch| merge(&mut whole, patch));
-        whole
-    }
-
-    fn unchecked(&self, whole: Value) -> Result<AgentSpec, CliError> {
-        serde_path_to_error::deserialize(self.patched(whole))
-            .map_err(|why| not_a_spec(&self.source, &why.to_string()))
-    }
-
-    /// The spec that results from applying these fields to `whole`.
-    pub(in crate::cli) fn spec(&self, whole: Value) -> Result<AgentSpec, CliError> {
-        let spec = self.unchecked(whole)?;
-        spec.check()
-            .map_err(|why| not_a_spec(&self.source, &why.to_string()))?;
-        Ok(spec)
+        fields
+            .patches
+            .extend((!env.is_empty()).then(|| json!({"env": env})));
+        fields.patches.extend(self.flags()?);
+        Ok(fields.prefixed(&self.prefix))
     }
 }
 
@@ -393,42 +301,10 @@ fn require_set(path: &Path, variables: &mut Variables) -> Result<(), CliError> {
     })
 }
 
-/// Whether a document lists `agents`, or `configs` with their values, in place of being an agent's spec.
-pub(in crate::cli) fn is_collection(document: &Value) -> bool {
-    let has_value = document.pointer("/configs/0/value").is_some();
-    document.get("name").is_none() && (document.get("agents").is_some() || has_value)
-}
-
 /// `a.b` and a value as `{a: {b: value}}`. The key of a label may have dots of its own.
 fn nested(field: &str, value: Value) -> Value {
     match field.split_once('.') {
         Some((outer, inner)) => json!({outer: {inner: value}}),
         None => json!({field: value}),
     }
-}
-
-pub(in crate::cli) fn merge(whole: &mut Value, patch: &Value) {
-    let Value::Object(patch) = patch else {
-        return patch.clone_into(whole);
-    };
-    let mut fields = whole.as_object_mut().map(std::mem::take).unwrap_or_default();
-    for (field, value) in patch {
-        if value.is_null() {
-            fields.remove(field);
-        } else {
-            merge(fields.entry(field).or_insert(Value::Null), value);
-        }
-    }
-    *whole = fields.into();
-}
-
-fn not_a_spec(source: &str, why: &str) -> CliError {
-    let next = match unknown_field(why).or_else(|| unknown_variant(why)) {
-        Some((_, Some(near))) => format!("did you mean `{near}`?"),
-        _ => "fix the spec; only a name and a command (after `--`) or an image are required".to_owned(),
-    };
-    CliError::usage(
-        format!("{source} is not a valid agent spec: {}", why.trim_end()),
-        next,
-    )
 }

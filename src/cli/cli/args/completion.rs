@@ -10,13 +10,11 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{
-    names::NamedKind,
-    prefix::{NamespaceArgs, Prefix},
-};
+use super::{names::NamedKind, prefix::NamespaceArgs};
 use crate::{
     cli::{CliCommand, CliError, Connect, Global, output::print},
     client::{Client, Page},
+    prefix::Prefix,
 };
 
 /// How long a key press waits for the cluster. One manager gets half of it, so that a silent one is passed over.

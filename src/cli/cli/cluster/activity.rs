@@ -8,7 +8,6 @@ use super::topology::{trip, warn_unanswered};
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
         output::{Row, ago, bytes, moment, word},
     },
     client::{
@@ -16,6 +15,7 @@ use crate::{
         types::{ActivityPoint, TrafficEnd, TrafficPair},
     },
     model::RoundTrip,
+    terminal::units::lifetime,
 };
 
 /// The arguments of `quorate cluster activity`.

@@ -12,7 +12,7 @@ use super::{activity, managers, settings, snapshot, topology};
 use crate::{
     cli::{
         CliError, Context,
-        access::{audit, authority, join_token, token::lifetime},
+        access::{audit, authority, join_token},
         args::{
             confirm::ConfirmArgs,
             listing::{Labelled, Listing},
@@ -26,6 +26,7 @@ use crate::{
     client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
     model::{ManagerId, Revision, error_chain},
     security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
+    terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate cluster`.

@@ -8,10 +8,11 @@ use clap::{
 use crate::{
     cli::{
         Context,
-        output::{self, Output, Row, age, as_sent, error::CliError, moment, or_dash, word},
+        output::{self, Output, Row, age, as_sent, moment, or_dash, word},
     },
     client::{Client, EventFilter, Page, types::EventView},
     model::{EventId, ObjectKind, text::escaped},
+    terminal::error::CliError,
 };
 
 /// The arguments of `quorate events`.

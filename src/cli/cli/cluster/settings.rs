@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
 
-use crate::cli::{CliError, Context, args::input, containers::container::pair, output::Row};
+use crate::{
+    cli::{CliError, Context, containers::container::pair, output::Row},
+    terminal::input,
+};
 
 /// The arguments of `quorate cluster settings`.
 #[derive(Debug, Args)]

@@ -14,13 +14,13 @@ use crate::{
     backup_store::{Source, SourceError},
     cli::{
         CliError, Context,
-        access::token::lifetime,
-        args::{confirm::ConfirmArgs, input},
-        output::{Output, age, aligned, bytes, destination::Destination, print, progress},
+        args::confirm::ConfirmArgs,
+        output::{Output, age, aligned, bytes, destination::Destination, print},
     },
     client::Client,
     model::error_chain,
     security::backup::{BackupError, Check, Key, Manifest, Seal},
+    terminal::{input, progress, units::lifetime},
 };
 
 /// The subcommands of `quorate cluster snapshot`.

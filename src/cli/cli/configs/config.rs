@@ -9,7 +9,6 @@ use crate::{
     cli::{
         CliError, Context,
         args::{
-            input,
             listing::{Labelled, Listing},
             names::{NamedKind, PrefixPolicy},
             removal::Removal,
@@ -22,6 +21,7 @@ use crate::{
         types::{ConfigValue, ConfigView},
     },
     model::{MAX_CONFIG_BYTES, Name, Revision, text::escaped},
+    terminal::input,
 };
 
 /// The subcommands of `quorate config`.

@@ -8,7 +8,6 @@ use crate::{
     cli::{
         CliError, Context,
         args::{
-            input,
             listing::{Labelled, Listing},
             names::NamedKind,
             removal::Removal,
@@ -18,6 +17,7 @@ use crate::{
     },
     client::{Condition, Page, types::SecretView},
     model::{MAX_SECRET_BYTES, Name, Revision},
+    terminal::input,
 };
 
 /// The subcommands of `quorate secret`.

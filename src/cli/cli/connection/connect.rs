@@ -15,9 +15,9 @@ use clap::{Args, ValueHint};
 
 use super::contexts::{self, Contexts};
 use crate::{
-    cli::{args::input, output::error::CliError},
     client::{Client, ClientBuilder},
     model::Name,
+    terminal::{error::CliError, input},
 };
 
 /// Taken when nothing else is said and it exists.

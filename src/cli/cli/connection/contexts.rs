@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{
-    cli::output::error::CliError,
     model::{Name, NamespaceName, Timestamp, text::read_text},
     security::files::{self, Access},
+    terminal::error::CliError,
 };
 
 const SIGN_INS_FILE: &str = "sign-ins.toml";

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::{cli::access::token::lifetime, client::ClientError, model::text::escaped};
+use crate::{client::ClientError, model::text::escaped, terminal::units::lifetime};
 
 /// The longest `--timeout`, in seconds.
 const LONGEST: u64 = 24 * 3600;

@@ -8,13 +8,11 @@ use super::{details::show, stats};
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
         args::{
             confirm::{agreed, can_ask},
             listing::{Labelled, Listing},
             names::{NamedKind, Names, PrefixPolicy},
             removal::{self, Removal},
-            units::{cpu, size},
         },
         migrations::drain,
         output::{Row, age, ago, bytes, or_dash, word},
@@ -25,6 +23,7 @@ use crate::{
         types::{ApproveRequest, ContainerRequest, ContainerView, CordonRequest, LabelRequest},
     },
     model::{DrainState, HealthStatus, Labels, Name, Resources, Revision},
+    terminal::units::{cpu, lifetime, size},
 };
 
 /// The subcommands of `quorate container`.

@@ -10,15 +10,17 @@ use std::{
 use clap::Args;
 use serde_json::json;
 
-use super::{
-    commands::{self, Commands, Listens, Wishes},
-    infer::Sources,
-    project::{Location, PROJECT_FILE, Project},
-    specs::DEFAULT_PORT,
-};
 use crate::{
     cli::{CliError, output::Output},
     model::{ExposeProtocol, Name},
+    project::{
+        directory::{Location, PROJECT_FILE, Project},
+        drafts::specs::DEFAULT_PORT,
+        infer::{
+            Sources,
+            commands::{self, Commands, Listens, Wishes},
+        },
+    },
 };
 
 const OPTIONAL_KEYS: &str = r#"

@@ -6,19 +6,15 @@
 //! deployment. Progress goes to standard error, and results to standard output.
 
 mod changes;
-mod commands;
 mod dockerfile;
-mod files;
-mod git;
-mod infer;
+#[cfg(test)]
+mod dockerfile_tests;
+#[cfg(test)]
+mod inference_tests;
 pub(super) mod init;
-mod notices;
-mod pack;
+mod inventory;
 mod plan;
-mod project;
-mod python;
 mod release;
-mod specs;
 mod startup;
 mod submit;
 #[cfg(test)]
@@ -31,25 +27,9 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
-pub(super) use self::{
-    changes::SOURCE_LABEL,
-    commands::LAUNCHER,
-    dockerfile::{BuiltImage, Recipe, Scratch},
-    pack::Archive,
-    submit::upload,
-};
-use self::{
-    infer::Sources,
-    pack::Code,
-    plan::Plan,
-    project::{Location, Project},
-    python::{PythonProject, Wanted},
-    specs::{Draft, Overrides},
-    submit::Deployed,
-};
+use self::submit::Deployed;
 use super::{
     CliError, Context,
-    access::token::lifetime,
     agents::{data_loss::DiscardArgs, spec::SpecArgs},
     args::confirm::ConfirmArgs,
     gateway,
@@ -58,6 +38,25 @@ use super::{
 use crate::{
     client::ClientError,
     model::{BundleId, Bundles, Name, text::escaped},
+    project::{
+        bundles::{
+            BundleStore, list_project,
+            pack::{Archive, Code},
+            pack_project,
+        },
+        directory::{Location, Project},
+        dockerfile::Plan as DockerfilePlan,
+        drafts::{
+            Draft, notices,
+            plan::Plan,
+            specs::{self, Overrides},
+        },
+        infer::Sources,
+        node_packages,
+        options::Options,
+        python::{PythonProject, Wanted},
+    },
+    terminal::units::lifetime,
 };
 
 /// How long a dry run waits for the cluster, which it can do without.
@@ -103,6 +102,22 @@ pub struct DeployArgs {
     pub(in crate::cli) spec: SpecArgs,
 }
 
+impl DeployArgs {
+    fn options(&self) -> Options<'_> {
+        Options {
+            name: self.name.as_ref(),
+            port: self.port,
+            prefix: &self.spec.prefix,
+            dockerfile: self.dockerfile.dockerfile.as_deref(),
+            no_dockerfile: self.dockerfile.no_dockerfile,
+            has_command: !self.spec.command.is_empty(),
+            has_host: !self.spec.host.is_empty(),
+            has_image: self.spec.image.is_some(),
+            flags: &self.spec,
+        }
+    }
+}
+
 /// One invocation of the command.
 struct Deployment<'a> {
     context: &'a Context,
@@ -129,24 +144,17 @@ pub(super) async fn run(context: &Context, args: &DeployArgs) -> Result<(), CliE
     deployment.deploy(deployment.build(&location).await?).await
 }
 
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, CliError> + Send + 'static,
-) -> Result<T, CliError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| CliError::local(format!("cannot read the project: {error}"), "deploy again"))?
-}
-
 impl Deployment<'_> {
     async fn build(&self, location: &Location) -> Result<Built, CliError> {
         let (began, mut project) = (Instant::now(), Project::read(location.clone())?);
         project.build().await?;
-        commands::node_packages::provide(self.args, &mut project).await?;
+        node_packages::provide(self.args.options(), &mut project).await?;
         Ok(Built { project, began })
     }
 
     async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
         changes::save::check(self.args, &project)?;
-        if let Some(plan) = dockerfile::Plan::choose(self, &project).await? {
+        if let Some(plan) = DockerfilePlan::choose(self, &project).await? {
             if project
                 .settings
                 .keep_files
@@ -215,9 +223,7 @@ impl Deployment<'_> {
         let python = PythonProject::detect(sources.dir, sources.location.script.as_deref())?;
         let status = self.lookup(self.context.client.cluster_status()).await?;
         let overrides = Overrides {
-            name: self.args.name.as_ref(),
-            port: self.args.port,
-            flags: &self.args.spec,
+            options: self.args.options(),
             is_v3: status.is_none_or(|status| status.version >= 3),
             source: Some(source),
         };
@@ -240,7 +246,7 @@ impl Deployment<'_> {
                     image: draft.spec.image.as_deref(),
                     python: project.settings.python.as_deref(),
                 };
-                let dependencies = python.build(self.context, &wanted).await?;
+                let dependencies = python.build(&self.context.client, &wanted).await?;
                 draft.depend_on(&dependencies)?;
                 archive = dependencies.archive;
             }
@@ -280,9 +286,9 @@ impl Deployment<'_> {
     async fn upload(&self, code: &Archive, dependencies: Option<&Archive>) -> Result<u64, CliError> {
         let (client, mut bytes) = (&self.context.client, 0);
         if let Some(dependencies) = dependencies {
-            bytes += submit::upload(client, "dependencies", dependencies).await?;
+            bytes += client.upload_archive("dependencies", dependencies).await?;
         }
-        Ok(bytes + submit::upload(client, "code", code).await?)
+        Ok(bytes + client.upload_archive("code", code).await?)
     }
 
     /// Submits a spec whose bundles are uploaded, waits for the agent, and prints the result.
@@ -341,26 +347,4 @@ impl Deployment<'_> {
         let data = json!({"name": name, "dry_run": true, "files": files, "spec": draft.spec});
         self.context.output.print_result(&text, &data)
     }
-}
-
-/// Returns the directory that is bundled, its files, and the name of the project's source.
-async fn list_project(project: Project) -> Result<(PathBuf, files::Listing, String), CliError> {
-    blocking(move || {
-        let dir = project.code_dir()?;
-        let listing = project.code(&dir)?;
-        Ok((dir, listing, git::source(&project.location)))
-    })
-    .await
-}
-
-/// Returns the code and its git commit.
-async fn pack_project(project: Project, with_launcher: bool) -> Result<(Code, Option<String>), CliError> {
-    blocking(move || {
-        let dir = project.code_dir()?;
-        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), || project.code(&dir))?;
-        let sources = project.build_output().map(|_| project.sources()).transpose()?;
-        let commit = git::commit(&project.location, sources.as_ref().unwrap_or(&code.listing));
-        Ok((code, commit))
-    })
-    .await
 }

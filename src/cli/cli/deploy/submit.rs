@@ -1,18 +1,18 @@
-//! Uploads an agent's bundles, creates its generated secrets, and creates or updates the agent.
+//! Creates an agent's generated secrets, and creates or updates the agent.
 
 use serde::Serialize;
 use serde_json::json;
 
-use super::{SOURCE_LABEL, git::DIRTY, pack::Archive, specs::Draft};
 use crate::{
-    cli::{
-        CliError,
-        output::{bytes, progress},
-    },
-    client::{AgentAction, Client, ClientError, Condition, UploadError, types::AgentView},
+    cli::CliError,
+    client::{AgentAction, Client, ClientError, Condition, types::AgentView},
     model::{
-        AgentSpec, BundleId, Bundles, Generation, Injection, Labels, Name, Revision, error_chain,
+        AgentSpec, Bundles, Generation, Labels, Name, Revision,
         unknown::{StandIns, restore},
+    },
+    project::{
+        directory::git::DIRTY,
+        drafts::{Draft, SOURCE_LABEL},
     },
 };
 
@@ -39,52 +39,6 @@ pub(super) struct Submitted {
     /// The revision of the change, or the agent's version if nothing changed.
     pub revision: Revision,
     pub changed: bool,
-}
-
-/// Uploads what the cluster lacks of an archive, and returns the number of bytes sent.
-pub(in crate::cli) async fn upload(client: &Client, what: &str, archive: &Archive) -> Result<u64, CliError> {
-    let bar = progress::labelled(&format!("uploading {what}"), archive.blob.bytes);
-    let sent = client
-        .upload_bundle(&archive.path, archive.blob, |done| bar.set_position(done))
-        .await;
-    drop(bar);
-    let sent = sent.map_err(|error| match error {
-        UploadError::Request(error) if error.status() == Some(404) => CliError::local(
-            "this cluster does not support bundles",
-            "upgrade its managers, then run `quorate cluster finalize`",
-        ),
-        UploadError::Request(error) => error.into(),
-        unreadable => CliError::local(error_chain(&unreadable), "deploy again"),
-    })?;
-    if sent > 0 {
-        eprintln!(
-            "uploaded {what} {} ({})",
-            BundleId(archive.blob.id).short(),
-            bytes(sent)
-        );
-    }
-    Ok(sent)
-}
-
-impl Draft {
-    /// Adds a secret `AGENT.VARIABLE` for each variable that the hosting platform would generate, unless the user has set it.
-    pub fn add_generated_secrets(&mut self) {
-        for variable in self.commands.iter().flat_map(|all| &all.generated) {
-            let name = format!("{}.{}", self.spec.name, variable.to_ascii_lowercase());
-            if let Some(name) = name
-                .parse::<Name>()
-                .ok()
-                .filter(|_| !self.sets_variable(variable))
-            {
-                self.generated.push(name.clone());
-                self.spec.secrets.push(Injection {
-                    name,
-                    env: Some(variable.clone()),
-                    on_change: None,
-                });
-            }
-        }
-    }
 }
 
 /// Creates the generated secrets that do not exist yet. As on Render, each is 256 random bits in Base64.

@@ -4,12 +4,18 @@ use std::{collections::BTreeMap, fs, path::PathBuf, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Deployment, blocking,
-    files::{Kind, Stamp},
-    project::{Location, PROJECT_FILE, Project},
+use super::Deployment;
+use crate::{
+    cli::CliError,
+    model::text::escaped,
+    project::{
+        blocking,
+        directory::{
+            Location, PROJECT_FILE, Project,
+            files::{Kind, Stamp},
+        },
+    },
 };
-use crate::{cli::CliError, model::text::escaped};
 
 /// The shortest time between two polls. A large project is polled less often.
 const POLL: Duration = Duration::from_millis(200);

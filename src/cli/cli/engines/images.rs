@@ -5,12 +5,12 @@ use clap::Args;
 use crate::{
     cli::{
         CliError, Context,
-        args::units::{cpu, seconds, size},
         containers::container::{labels, pair},
         output::{Row, or_dash, word},
     },
     client::{Condition, types::ImagePolicyView},
     model::{Grant, ImagePolicy, Name, NetworkName, UploadPolicy},
+    terminal::units::{cpu, seconds, size},
 };
 
 /// The `max` of a new policy.

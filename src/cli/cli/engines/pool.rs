@@ -13,13 +13,13 @@ use crate::{
             listing::{Labelled, Listing},
             names::{NamedKind, Names, PrefixPolicy},
             removal::Removal,
-            units::{cpu, seconds, size},
         },
         containers::container::{labels, pair},
         output::{Row, age, or_dash, word},
     },
     client::{Condition, Page, types::PoolView},
     model::{Name, NetworkName, PoolSpec, Volume},
+    terminal::units::{cpu, seconds, size},
 };
 
 /// The subcommands of `quorate pool`.

@@ -14,7 +14,6 @@ use crate::{
         CliError, Context,
         args::{
             confirm::ConfirmArgs,
-            input,
             listing::{Labelled, Listing},
         },
         containers::container::condition,
@@ -29,6 +28,7 @@ use crate::{
         hub::{Address, MAX_STATE_BYTES, StateOwner, TimerView},
         text::{escaped, escaped_text, sanitize},
     },
+    terminal::input,
 };
 
 /// The subcommands of `quorate key`.

@@ -10,11 +10,9 @@ use clap::{Args, Subcommand};
 
 use super::{
     CliError, Context,
-    access::token::lifetime,
     args::{
         confirm::ConfirmArgs,
         listing::{Labelled, Listing},
-        units::size,
     },
     cluster::activity,
     output::{Row, age, all_pages, bytes, or_dash},
@@ -28,6 +26,7 @@ use crate::{
         Name,
         hub::{Address, MailboxPolicy, TopicPattern},
     },
+    terminal::units::{lifetime, size},
 };
 
 /// The subcommands of `quorate hub`.

@@ -15,8 +15,6 @@ use super::subscribe::{as_value, payload};
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
-        args::{input, units::seconds},
         containers::container::pair,
         output::{print, print_raw},
     },
@@ -24,6 +22,10 @@ use crate::{
     model::{
         Name,
         hub::{Address, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessagePriority, MessageView, NewMessage, SendAck},
+    },
+    terminal::{
+        input,
+        units::{lifetime, seconds},
     },
 };
 

@@ -10,16 +10,16 @@ use super::migration::LOOK;
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
         args::names::{NamedKind, PrefixPolicy},
         connection::timeouts::patiently,
-        output::{Row, progress::Lines, word},
+        output::{Row, word},
     },
     client::{
         Client, Page,
         types::{ContainerSelection, DrainManyRequest, DrainRequest, MigrationView, PlannedMove, Selected},
     },
     model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
+    terminal::{progress::Lines, units::lifetime},
 };
 
 /// The arguments that select the containers of a drain.

@@ -10,13 +10,14 @@ use crate::{
         CliError, Context,
         args::listing::{Labelled, Listing},
         connection::timeouts::patiently,
-        output::{Row, age, or_dash, progress::Lines, word},
+        output::{Row, age, or_dash, word},
     },
     client::{
         Page,
         types::{MigrateRequest, MigrationView},
     },
     model::{MigrationStep, Name},
+    terminal::progress::Lines,
 };
 
 /// Between two looks at what is being moved.

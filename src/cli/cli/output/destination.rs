@@ -7,10 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::error::CliError;
 use crate::{
     model::error_chain,
     security::files::{self, Access},
+    terminal::error::CliError,
 };
 
 /// As many links as Linux follows in one path.

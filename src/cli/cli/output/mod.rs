@@ -1,10 +1,8 @@
-//! Prints command results as tables for people, or as JSON or YAML for programs. Also reports progress and errors.
+//! Prints command results as tables for people, or as JSON or YAML for programs.
 
 pub mod as_sent;
 pub(super) mod destination;
-pub(super) mod error;
 pub(super) mod format;
-pub(super) mod progress;
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +19,7 @@ use serde_json::{
 };
 
 pub use self::format::Format;
-use self::{error::CliError, format::bare};
+use self::format::bare;
 use crate::{
     client::{
         ClientError, Page, originals,
@@ -31,6 +29,7 @@ use crate::{
         Timestamp,
         text::{escaped, escaped_json, escaped_lines, escaped_text, is_plain},
     },
+    terminal::error::CliError,
 };
 
 /// Something that can be a row.

@@ -9,19 +9,18 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
 use super::namespace::joined;
-use super::token::lifetime;
 use crate::{
     cli::{
         CliError, Context,
         args::{
             confirm::ConfirmArgs,
-            input,
             listing::{Labelled, Listing},
         },
         output::{Row, or_dash, word},
     },
     client::{Condition, Page, types::SsoRuleView},
     model::{Name, NamePattern, NamespaceName, Role, SsoRuleSpec},
+    terminal::{input, units::lifetime},
 };
 
 /// The subcommands of `quorate sso`.

@@ -10,15 +10,15 @@ use crate::{
     cli::{
         CliError, Global,
         access::login::{save_context, saved_context},
-        args::input,
         connection::{connect::Target, contexts::SsoLogin},
-        output::{Output, end, error::UNAUTHORIZED, moment, or_dash, word},
+        output::{Output, end, moment, or_dash, word},
     },
     client::{
         Client, ClientError, Problem,
         types::{NewSsoToken, SsoProvider, SsoSignInRequest},
     },
     model::{Name, Timestamp},
+    terminal::{error::UNAUTHORIZED, input},
 };
 
 const DEFAULT_AUDIENCE: &str = "quorate";

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{agents::Replacement, deploy::SOURCE_LABEL},
+    cli::agents::Replacement,
     model::{CheckpointPolicy, HostInfo},
+    project::drafts::SOURCE_LABEL,
 };
 
 /// Copies an agent's bundles or uploaded image to its new spec, with the constraints on the platform that its dependencies were built for.

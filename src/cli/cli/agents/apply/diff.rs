@@ -6,7 +6,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Files;
-use crate::cli::{CliError, Context, output::error::FAILED};
+use crate::{
+    cli::{CliError, Context},
+    terminal::error::FAILED,
+};
 
 /// Exits with 1 if anything differs, as `diff` does.
 pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {

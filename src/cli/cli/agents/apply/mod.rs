@@ -5,6 +5,7 @@
 //! code unless its spec sets `bundles`.
 
 mod bundles;
+mod compose_args;
 mod diff;
 
 use std::{
@@ -18,30 +19,29 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::compose_args::ComposeArgs;
 pub(in crate::cli) use self::diff::diff;
 use super::{
     Replacement,
     data_loss::{DiscardArgs, Invocation},
-    documents,
     goal::Goal,
-    spec::{Fields, is_collection},
     wait,
 };
 use crate::{
-    cli::{
-        CliError, Context,
-        access::token::lifetime,
-        args::{input, prefix::Prefix},
-        compose::{
-            self, ComposeArgs, Services,
-            env_file::{self, Syntax},
-            is_compose,
-            variables::{Pairs, Variables},
-        },
-        output::all_pages,
-    },
+    cli::{CliError, Context, output::all_pages},
     client::{AgentAction, Client, ClientError, Condition, Page},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision, text::escaped},
+    prefix::Prefix,
+    project::{
+        compose::{self, Services, is_compose},
+        spec::{
+            Fields, documents,
+            env_file::{self, Syntax},
+            is_collection,
+            variables::{Pairs, Variables},
+        },
+    },
+    terminal::{input, units::lifetime},
 };
 
 /// How many agents `--wait` polls at a time.
@@ -250,7 +250,7 @@ impl Files {
             let variables = self.interpolate.then_some(&mut variables);
             all.extend(objects(path, specs, variables, &self.compose.prefix)?);
         }
-        let services = self.compose.services(project, &mut variables)?;
+        let services = self.compose.options().services(project, &mut variables)?;
         let mut seen = BTreeSet::new();
         if let Some((kind, name)) = all
             .iter()

@@ -15,11 +15,11 @@ use self::{
 use crate::{
     cli::{
         CliError, Context,
-        access::token::lifetime,
-        output::{ago, all_pages, as_sent, error::NOT_FOUND, moment},
+        output::{ago, all_pages, as_sent, moment},
     },
     client::{LogFilter, Page},
     model::{Name, OutputSource, Selector},
+    terminal::{error::NOT_FOUND, units::lifetime},
 };
 
 /// Replicas that are followed at a time.

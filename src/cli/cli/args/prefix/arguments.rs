@@ -2,7 +2,6 @@
 //!
 //! The matches have no wildcard, so a new command does not compile without a decision. A test does the same for new arguments.
 
-use super::Prefix;
 use crate::{
     cli::{
         CliCommand, CliError,
@@ -14,6 +13,7 @@ use crate::{
     },
     client::Client,
     model::{Name, ObjectKind, hub::Address},
+    prefix::Prefix,
 };
 
 /// The objects that a command concerns.

@@ -2,7 +2,7 @@
 //!
 //! These cannot take a prefix, and a token that covers other namespaces could reach their objects with a mistyped one.
 
-use super::{Prefix, arguments::agents_of};
+use super::arguments::agents_of;
 use crate::{
     cli::{
         CliCommand, CliError,
@@ -11,6 +11,7 @@ use crate::{
     },
     client::{Client, ClientError},
     model::AgentId,
+    prefix::Prefix,
 };
 
 impl Prefix {

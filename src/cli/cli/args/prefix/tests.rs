@@ -7,16 +7,13 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    cli::{
-        CliCommand, Global,
-        access::token::TokenCommand,
-        agents::{AgentCommand, spec::Fields},
-        hub::keys::OwnerAddress,
-    },
+    cli::{CliCommand, Global, access::token::TokenCommand, agents::AgentCommand, hub::keys::OwnerAddress},
     model::{
-        NamePattern,
-        hub::{AddressPattern, Topic, TopicPattern},
+        AgentId, NamePattern,
+        hub::{Address, AddressPattern, Topic, TopicPattern},
     },
+    prefix::Rule,
+    project::spec::Fields,
 };
 
 fn staging() -> Prefix {

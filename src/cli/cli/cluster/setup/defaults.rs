@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Args, ValueHint};
 
 use crate::{
-    cli::{CliError, args::input, containers::container::pair},
+    cli::{CliError, containers::container::pair},
     client::{Client, Condition},
     config::validate_settings,
     model::{Grant, ImagePolicy, UploadPolicy},
+    terminal::input,
 };
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::plan::MANAGER_LABEL;
 use crate::{
-    cli::{CliError, Context, access::token::lifetime, output::all_pages},
+    cli::{CliError, Context, output::all_pages},
     client::{
         Client, Page,
         types::{JoinTokenRequest, NewToken, TokenRequest},
@@ -15,6 +15,7 @@ use crate::{
     config::Address,
     model::{JoinRole, Labels, Resources, Role, Timestamp},
     security::{Admission, Invitation, JoinToken, Trust, encode_id},
+    terminal::units::lifetime,
 };
 
 pub(super) const DEFAULT_LIFE: u64 = 24 * 3600;

@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::model::{AgentSpec, text::escaped};
-
-/// The label that names the repository or the directory that an agent was deployed from.
-pub(in crate::cli) const SOURCE_LABEL: &str = "quorate.source";
+use crate::{
+    model::{AgentSpec, text::escaped},
+    project::drafts::{SOURCE_LABEL, release::own_command},
+};
 
 /// The most characters of a value that are shown.
 const MAX_SHOWN: usize = 200;
@@ -32,7 +32,7 @@ pub(super) struct Changes {
 /// A spec without what every deployment changes, and with its command line as one field.
 fn comparable(spec: &AgentSpec) -> Value {
     let mut whole = json!(spec);
-    let (program, args) = super::release::own_command(spec);
+    let (program, args) = own_command(spec);
     let words = [program].into_iter().chain(args).map(String::as_str);
     whole["command"] = json!(shlex::try_join(words).unwrap_or_default());
     (whole["args"], whole["bundles"]) = (Value::Null, Value::Null);

@@ -10,14 +10,14 @@ use serde_json::{Map, Value, json};
 use crate::{
     cli::{
         CliError,
-        agents::{forms, spec::merge},
         args::confirm::{agreed, can_ask},
-        deploy::{
-            DeployArgs,
-            project::{PROJECT_FILE, Project},
-        },
+        deploy::DeployArgs,
     },
     model::text::escaped,
+    project::{
+        directory::{PROJECT_FILE, Project},
+        spec::{forms, merge},
+    },
 };
 
 /// The new text of a project file.

@@ -1,7 +1,7 @@
 //! What counts as a removed setting, and how flags are written into a project file.
 
 use super::*;
-use crate::cli::agents::spec::merge;
+use crate::project::spec::merge;
 
 fn between(old: &Value, new: &Value) -> Changes {
     let spec = |fields| {

@@ -1,0 +1,143 @@
+//! Deploys a project from its Dockerfile, without a registry.
+//!
+//! The user's own `docker build` runs on this machine. The image's layers are uploaded as bundles, so an edit sends only the
+//! layers that it changed. The leader then loads the image into the engines of the image policy.
+
+use std::{path::PathBuf, sync::Arc};
+
+use clap::Args;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::Deployment;
+use crate::{
+    cli::{CliError, output::bytes},
+    client::Client,
+    model::{AgentSpec, text::escaped},
+    project::{
+        directory::{Project, recipe::DOCKERFILE},
+        dockerfile::{Plan, Scratch, build, config::ImageConfig, layers},
+        drafts::{Draft, release::Release},
+        infer::commands::{Command, strict},
+    },
+};
+
+/// The options that choose between a Dockerfile and a code bundle.
+#[derive(Debug, Args)]
+pub(super) struct DockerfileArgs {
+    /// Build the project's Dockerfile, or this file in the project, and upload the image [default: only if no command is
+    /// given or inferred]
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = DOCKERFILE, conflicts_with = "image")]
+    pub dockerfile: Option<PathBuf>,
+    /// Upload the project's files even if it has a Dockerfile
+    #[arg(long, conflicts_with = "dockerfile")]
+    pub no_dockerfile: bool,
+}
+
+impl Plan {
+    /// The plan for a project that is to be deployed from its Dockerfile.
+    pub(super) async fn choose(
+        deployment: &Deployment<'_>,
+        project: &Project,
+    ) -> Result<Option<Self>, CliError> {
+        let Some(plan) = Self::of(deployment.args.options(), project)? else {
+            return Ok(None);
+        };
+        if !plan.is_optional {
+            return Ok(Some(plan));
+        }
+        for draft in &plan.drafts {
+            match deployment.context.client.agent(&draft.spec.name).await {
+                Ok(agent) if agent.spec.image_upload.is_some() => return Ok(Some(plan)),
+                // A dry run of a code bundle needs no cluster.
+                Err(error) if error.code() != Some("not_found") && !deployment.args.dry_run => {
+                    return Err(error.into());
+                }
+                _ => {}
+            }
+        }
+        eprintln!("the project has a command, so its Dockerfile is not used; pass --dockerfile to build it");
+        Ok(None)
+    }
+
+    pub(super) async fn deploy(
+        mut self,
+        deployment: &Deployment<'_>,
+        began: Instant,
+    ) -> Result<(), CliError> {
+        let (client, is_dry_run) = (&deployment.context.client, deployment.args.dry_run);
+        if self.root.join("Procfile").is_file() {
+            eprintln!("the Dockerfile is built, so the Procfile is not read; pass --no-dockerfile to use it");
+        }
+        if !is_dry_run {
+            check_policy(client).await?;
+        }
+        let scratch = Scratch::new()?;
+        let image = Arc::new(build::run(&self.recipe, &self.root, &scratch).await?);
+        let config = ImageConfig::of(&image)?;
+        for draft in &mut self.drafts {
+            config.complete(draft)?;
+            for (field, value) in &draft.inferred {
+                eprintln!("inferred {field}: {}", escaped(value));
+            }
+        }
+        if is_dry_run {
+            let size = bytes(image.layers.iter().map(|layer| layer.bytes).sum());
+            return self.drafts.iter().try_for_each(|Draft { spec, .. }| {
+                let (name, layers) = (&spec.name, image.layers.len());
+                let text =
+                    format!("agent {name} would be deployed with an image of {layers} layer(s) ({size})");
+                let data = json!({"name": name, "dry_run": true, "files": [], "spec": spec});
+                deployment.context.output.print_result(&text, &data)
+            });
+        }
+        // An unused upload expires, so it can precede the question. The comparison needs its digest.
+        let (mut upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
+        // The line runs as written, because the image has its own tools.
+        let command = self
+            .release
+            .map(|line| Command::of(vec!["sh".into(), "-c".into(), strict(&line)]));
+        let mut release = Release::of(&self.drafts[0], command)?;
+        upload.released = release.is_some();
+        let assign = |spec: &mut AgentSpec| {
+            (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(Box::new(upload.clone())));
+        };
+        self.drafts.iter_mut().for_each(|draft| assign(&mut draft.spec));
+        if let Some(release) = &mut release {
+            config.assign(&mut release.job)?;
+            assign(&mut release.job);
+            release.recall(client, Vec::from_iter(&mut self.drafts)).await?;
+        }
+        if deployment
+            .review(&Vec::from_iter(&self.drafts), self.drafts.len())
+            .await?
+            && let Some(release) = release
+        {
+            release
+                .run(client, Vec::from_iter(&mut self.drafts), deployment.args.wait)
+                .await?;
+        }
+        for draft in self.drafts {
+            deployment
+                .roll_out(&draft, None, std::mem::take(&mut sent), began)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// The managers check this too, but only after the build and the upload.
+async fn check_policy(client: &Client) -> Result<(), CliError> {
+    let policy = match client.image_policy().await {
+        Err(error) if error.status() == Some(404) => None,
+        found => found?.policy,
+    };
+    if policy.is_some_and(|policy| !policy.uploads.is_none()) {
+        return Ok(());
+    }
+    Err(CliError::local(
+        "the project is built from its Dockerfile, but the cluster does not allow uploaded images",
+        "an admin allows them with `quorate pool images --uploads as-image-user`; to upload the project's files \
+         instead, pass --no-dockerfile",
+    ))
+}

@@ -1,0 +1,113 @@
+//! Adds the prefix to the names in a spec.
+//!
+//! Only the fields that the user gives are rewritten, so an update leaves the agent's other references as they are. A name with a
+//! leading `/` is a full name, and loses only that character. Each document must therefore be rewritten exactly once.
+
+use serde_json::{Value, json};
+
+use super::{Prefix, Rule};
+use crate::{model::ContainerSpec, terminal::error::CliError};
+
+/// Tells the runner to provide the files of secrets and configs also under their names without this prefix.
+const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
+
+/// The fields that name an object. `*` stands for each entry of a list or a map.
+const OF_SPEC: [(&str, Rule); 12] = [
+    ("name", Prefix::name),
+    ("secrets.*.name", Prefix::name),
+    ("configs.*.name", Prefix::name),
+    ("affinity.*.agent", Prefix::name),
+    ("anti_affinity.*.agent", Prefix::name),
+    ("depends_on.*.agent", Prefix::name),
+    ("expose.signature.secret", Prefix::name),
+    ("expose.signature.verify_token", Prefix::name),
+    ("subscribe.*", Prefix::topic),
+    ("allow.read.*", Prefix::topic),
+    ("allow.call.*", Prefix::name),
+    ("allow.send.*", Prefix::address_pattern),
+];
+
+/// The same for `container`. Its aliases and host names stay, because programs connect to them.
+const OF_CONTAINER: [&str; 3] = ["project", "secrets.*", "networks.*"];
+
+impl Prefix {
+    /// Rewrites the normalized merge patches of a spec.
+    pub fn add_to_patches(&self, patches: &mut Vec<Value>) {
+        for patch in patches.iter_mut() {
+            for (path, rule) in OF_SPEC {
+                self.add_at(patch, path, rule);
+            }
+            if let Some(container) = patch.get_mut("container") {
+                self.add_to_container_fields(container);
+            }
+        }
+        let Some(start) = self.0.as_ref().map(|namespace| format!("{namespace}-")) else {
+            return;
+        };
+        let has_renamed_file = patches
+            .iter()
+            .flat_map(|patch| [&patch["secrets"], &patch["configs"]])
+            .filter_map(Value::as_array)
+            .flatten()
+            .any(|input| {
+                input["env"].is_null()
+                    && input["name"]
+                        .as_str()
+                        .is_some_and(|name| name.starts_with(&start))
+            });
+        if has_renamed_file {
+            patches.push(json!({"env": {INPUT_PREFIX: start}}));
+        }
+    }
+
+    /// Rewrites the fields of a spec's `container`.
+    pub fn add_to_container_fields(&self, container: &mut Value) {
+        for path in OF_CONTAINER {
+            self.add_at(container, path, Self::name);
+        }
+        let mounts = container.get_mut("mounts").and_then(Value::as_array_mut);
+        for mount in mounts.into_iter().flatten() {
+            // The other volumes belong to the project, and a host path is not a name.
+            if matches!(mount["kind"].as_str(), Some("named" | "external")) {
+                self.add_at(mount, "source", Self::name);
+            }
+        }
+    }
+
+    /// Rewrites the `container` of a Compose service.
+    pub fn add_to_container(&self, container: &mut ContainerSpec) -> Result<(), CliError> {
+        if self.0.is_some() {
+            let mut fields = json!(container);
+            self.add_to_container_fields(&mut fields);
+            *container = serde_json::from_value(fields).map_err(|why| {
+                CliError::usage(
+                    format!("a secret or a network is not valid with the namespace's prefix: {why}"),
+                    "use a shorter name",
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Values of another type are left for the validation of the spec.
+    fn add_at(&self, value: &mut Value, path: &str, rule: Rule) {
+        let (step, rest) = path.split_once('.').unwrap_or((path, ""));
+        match (step, value) {
+            ("", Value::String(text)) => {
+                *text = match text.strip_prefix('/') {
+                    Some(full) => full.to_owned(),
+                    None => rule(self, text),
+                };
+            }
+            ("", _) => {}
+            ("*", Value::Array(all)) => all.iter_mut().for_each(|one| self.add_at(one, rest, rule)),
+            ("*", Value::Object(all)) => all.values_mut().for_each(|one| self.add_at(one, rest, rule)),
+            (field, Value::Object(all)) => {
+                if let Some(one) = all.get_mut(field) {
+                    self.add_at(one, rest, rule);
+                }
+            }
+            _ => {}
+        }
+    }
+}

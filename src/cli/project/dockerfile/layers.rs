@@ -1,0 +1,118 @@
+//! Uploads an image's layers and configuration as bundles, one at a time.
+//!
+//! A bundle is named by its compressed bytes. A cache remembers that name for each layer, so that a layer which the cluster
+//! already has is not compressed again.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufWriter, Seek, Write},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use super::build::{Scratch, damaged};
+use crate::{
+    archive::SavedImage,
+    model::{Blob, BlobId, BundleId, MAX_BUNDLE_BYTES, UploadedImage, digest, text::byte_size},
+    project::{
+        blocking,
+        bundles::{BundleStore, pack::Archive},
+    },
+    terminal::{error::CliError, progress},
+};
+
+/// Returns the image, and the number of bytes sent. `ids` are the checksums of the uncompressed layers.
+pub(crate) async fn upload(
+    store: &impl BundleStore,
+    image: Arc<SavedImage>,
+    ids: &[BlobId],
+    scratch: &Scratch,
+) -> Result<(UploadedImage, u64), CliError> {
+    let (mut layers, mut sent) = (Vec::new(), 0);
+    for (at, &id) in ids.iter().enumerate() {
+        let what = format!("layer {}/{}", at + 1, ids.len());
+        let (archive, _file) = match uploaded(store, scratch, id).await {
+            // Nothing is read, but the request keeps an unused bundle from being deleted.
+            Some(blob) => {
+                let path = "/dev/null".into();
+                (Archive { path, blob }, None)
+            }
+            None => {
+                let (image, scratch, what) = (image.clone(), scratch.clone(), what.clone());
+                let (archive, file) = blocking(move || compress(&image, at, id, &scratch, &what)).await?;
+                (archive, Some(file))
+            }
+        };
+        sent += store.upload_archive(&what, &archive).await?;
+        layers.push(BundleId(archive.blob.id));
+    }
+    let (mut file, path) = scratch.file()?;
+    let written = file
+        .write_all(&image.config)
+        .and_then(|()| digest::of(&image.config[..]));
+    let blob = written.map_err(|error| scratch.unwritable(&error))?;
+    sent += store
+        .upload_archive("image configuration", &Archive { path, blob })
+        .await?;
+    let config = BundleId(blob.id);
+    Ok((
+        UploadedImage {
+            config,
+            layers,
+            released: false,
+        },
+        sent,
+    ))
+}
+
+fn compress(
+    image: &SavedImage,
+    at: usize,
+    id: BlobId,
+    scratch: &Scratch,
+    what: &str,
+) -> Result<(Archive, File), CliError> {
+    let ((mut file, path), layer) = (scratch.file()?, image.layers[at]);
+    let bar = progress::labelled(&format!("packing {what}"), layer.bytes);
+    let written = image.write_layer(layer, id, BufWriter::new(&file), |read| bar.inc(read));
+    let blob = written
+        .and_then(|()| file.rewind())
+        .and_then(|()| digest::of(&file));
+    let blob = blob.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => damaged(&format!("{what}: {error}")),
+        _ => scratch.unwritable(&error),
+    })?;
+    check_size(what, blob.bytes)?;
+    // Without the cache, the next deployment only takes longer.
+    let _ = fs::write(slot(scratch, id), format!("{id} {} {}", blob.id, blob.bytes));
+    Ok((Archive { path, blob }, file))
+}
+
+pub(crate) fn check_size(what: &str, size: u64) -> Result<(), CliError> {
+    if size <= MAX_BUNDLE_BYTES {
+        return Ok(());
+    }
+    Err(CliError::local(
+        format!(
+            "{what} of the image has {} when compressed, and the limit is 2 GiB",
+            byte_size(size)
+        ),
+        "split its `RUN` or `COPY` instruction, or push the image to a registry and deploy it with --image; nothing was changed",
+    ))
+}
+
+/// The cache has 4,096 files, and layers that share one replace each other.
+fn slot(scratch: &Scratch, layer: BlobId) -> PathBuf {
+    scratch.dir.join(format!("layer-{:.3}", layer.to_string()))
+}
+
+/// The bundle of a layer, if this machine has compressed it before and the cluster has it.
+async fn uploaded(store: &impl BundleStore, scratch: &Scratch, layer: BlobId) -> Option<Blob> {
+    let entry = fs::read_to_string(slot(scratch, layer)).ok()?;
+    let (id, size) = entry.strip_prefix(&format!("{layer} "))?.split_once(' ')?;
+    let blob = Blob {
+        id: id.parse().ok()?,
+        bytes: size.parse().ok()?,
+    };
+    store.has_whole(blob).await.then_some(blob)
+}
