@@ -25,6 +25,7 @@ mod streams;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use futures::future::LocalBoxFuture;
 
 pub use self::deprecated::*;
 use self::output::{Format, Output};
@@ -260,11 +261,7 @@ pub async fn run(global: Global, noun: CliCommand, command: &mut clap::Command) 
 /// otherwise get a second copy of the generic code that the commands use.
 #[doc(hidden)]
 #[inline(never)]
-pub fn run_boxed(
-    global: Global,
-    noun: CliCommand,
-    command: &mut clap::Command,
-) -> futures::future::LocalBoxFuture<'_, u8> {
+pub fn run_boxed(global: Global, noun: CliCommand, command: &mut clap::Command) -> LocalBoxFuture<'_, u8> {
     Box::pin(run(global, noun, command))
 }
 
@@ -276,7 +273,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
     };
     let output = Output::new(format).headers(!global.no_headers);
     let mut noun = match noun {
-        CliCommand::Completion(asked) => return args::completion::run(&asked, command).await,
+        CliCommand::Completion(asked) => return Box::pin(args::completion::run(&asked, command)).await,
         CliCommand::Cluster(cluster::commands::ClusterCommand::Init(asked)) => {
             return cluster::commands::init(&asked, &output);
         }
@@ -287,10 +284,10 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         }
         CliCommand::Init(asked) => return deploy::init::run(asked, &output),
         CliCommand::AgentApi => return output::print(include_bytes!("../../../docs/local-api.md")),
-        CliCommand::Login(asked) => return access::login::login(&global, asked, &output).await,
-        CliCommand::Context(verb) => return access::context::run(&global, verb, &output).await,
+        CliCommand::Login(asked) => return Box::pin(access::login::login(&global, asked, &output)).await,
+        CliCommand::Context(verb) => return Box::pin(access::context::run(&global, verb, &output)).await,
         CliCommand::Man(asked) => return args::help::manual(&asked, command, &output),
-        CliCommand::Version(asked) => return cluster::version::run(&global, &asked, &output).await,
+        CliCommand::Version(asked) => return Box::pin(cluster::version::run(&global, &asked, &output)).await,
         CliCommand::Setup(asked) => {
             return Box::pin(cluster::setup::found::run(&global, &asked, &output)).await;
         }
@@ -325,33 +322,35 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
     Err(failure.listed_by(list).of_cluster(target.found))
 }
 
-/// Does what is done by asking the managers.
-async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
+/// Does what is done by asking the managers. Each command is boxed, so that no future contains those of all commands.
+fn ask(context: &Context, noun: CliCommand) -> LocalBoxFuture<'_, Result<(), CliError>> {
     match noun {
-        CliCommand::Cluster(verb) => cluster::commands::run(context, verb).await,
-        CliCommand::Backup(verb) => Box::pin(cluster::backup::run(context, verb)).await,
-        CliCommand::Config(verb) => configs::config::run(context, verb).await,
-        CliCommand::Machine(args) => containers::machine::run(context, args).await,
-        CliCommand::Container(verb) => containers::container::run(context, verb).await,
-        CliCommand::Discovery(verb) => engines::discovery::run(context, verb).await,
-        CliCommand::Agent(verb) => agents::run(context, verb).await,
-        CliCommand::Emergency(verb) => agents::emergency::run(context, verb).await,
-        CliCommand::Migration(verb) => migrations::migration::run(context, verb).await,
-        CliCommand::Pool(verb) => engines::pool::run(context, verb).await,
-        CliCommand::Hub(verb) => hub::run(context, verb).await,
-        CliCommand::Key(verb) => hub::keys::run(context, verb).await,
-        CliCommand::Gateway(verb) => gateway::run(context, verb).await,
-        CliCommand::Deploy(asked) => Box::pin(deploy::run(context, &asked)).await,
-        CliCommand::Apply(asked) => agents::apply::apply(context, asked).await,
-        CliCommand::Diff(files) => agents::apply::diff(context, files).await,
-        CliCommand::Secret(verb) => configs::secret::run(context, verb).await,
-        CliCommand::Engine(verb) => engines::engine::run(context, verb).await,
-        CliCommand::Events(asked) => cluster::events::run(context, asked).await,
-        CliCommand::Token(verb) => access::token::run(context, verb).await,
-        CliCommand::Namespace(verb) => Box::pin(access::namespace::run(context, verb)).await,
-        CliCommand::Sso(verb) => Box::pin(access::sso::run(context, verb)).await,
-        CliCommand::Dashboard(asked) => Box::pin(access::dashboard::run(context, &asked)).await,
-        CliCommand::Invite(asked) => Box::pin(cluster::setup::invite::run(context, asked)).await,
+        CliCommand::Cluster(verb) => Box::pin(cluster::commands::run(context, verb)),
+        CliCommand::Backup(verb) => Box::pin(cluster::backup::run(context, verb)),
+        CliCommand::Config(verb) => Box::pin(configs::config::run(context, verb)),
+        CliCommand::Machine(args) => Box::pin(containers::machine::run(context, args)),
+        CliCommand::Container(verb) => Box::pin(containers::container::run(context, verb)),
+        CliCommand::Discovery(verb) => Box::pin(engines::discovery::run(context, verb)),
+        CliCommand::Agent(verb) => Box::pin(agents::run(context, verb)),
+        CliCommand::Emergency(verb) => Box::pin(agents::emergency::run(context, verb)),
+        CliCommand::Migration(verb) => Box::pin(migrations::migration::run(context, verb)),
+        CliCommand::Pool(verb) => Box::pin(engines::pool::run(context, verb)),
+        CliCommand::Hub(verb) => Box::pin(hub::run(context, verb)),
+        CliCommand::Key(verb) => Box::pin(hub::keys::run(context, verb)),
+        CliCommand::Gateway(verb) => Box::pin(gateway::run(context, verb)),
+        CliCommand::Deploy(asked) => Box::pin(async move { deploy::run(context, &asked).await }),
+        CliCommand::Apply(asked) => Box::pin(agents::apply::apply(context, asked)),
+        CliCommand::Diff(files) => Box::pin(agents::apply::diff(context, files)),
+        CliCommand::Secret(verb) => Box::pin(configs::secret::run(context, verb)),
+        CliCommand::Engine(verb) => Box::pin(engines::engine::run(context, verb)),
+        CliCommand::Events(asked) => Box::pin(cluster::events::run(context, asked)),
+        CliCommand::Token(verb) => Box::pin(access::token::run(context, verb)),
+        CliCommand::Namespace(verb) => Box::pin(access::namespace::run(context, verb)),
+        CliCommand::Sso(verb) => Box::pin(access::sso::run(context, verb)),
+        CliCommand::Dashboard(asked) => {
+            Box::pin(async move { access::dashboard::run(context, &asked).await })
+        }
+        CliCommand::Invite(asked) => Box::pin(cluster::setup::invite::run(context, asked)),
         // They are done before a client is made.
         CliCommand::AgentApi
         | CliCommand::Setup(_)
@@ -362,7 +361,7 @@ async fn ask(context: &Context, noun: CliCommand) -> Result<(), CliError> {
         | CliCommand::Context(_)
         | CliCommand::Completion(_)
         | CliCommand::Man(_)
-        | CliCommand::Version(_) => Ok(()),
+        | CliCommand::Version(_) => Box::pin(async { Ok(()) }),
     }
 }
 

@@ -12,9 +12,9 @@ use crate::{
         CliError,
         connection::timeouts::patiently,
         output::{
-            Output, Row, aligned, all_pages, as_sent,
+            Head, Object, Output, Row, aligned, all_pages, as_sent,
             format::{bare, path},
-            name_of, print_on,
+            name_of, objects, print_on,
         },
     },
     client::{ClientError, Page, types::List},
@@ -69,17 +69,19 @@ impl Listing {
         labelled: Labelled,
         fetch: impl AsyncFn(&Page) -> Result<List<R>, ClientError>,
     ) -> Result<(), CliError> {
-        let page = self.page::<R>(labelled)?;
+        let page = self.page(R::head, labelled)?;
         let all = async || all_pages(page.clone(), &fetch).await;
-        let mut list = self.chosen(all().await?, labelled)?;
+        let mut list = all().await?;
+        let mut chosen = self.chosen(R::head, objects(&list), labelled)?;
         if !self.watch {
-            return output.list(&list);
+            return output.objects(R::head, &chosen);
         }
         let (mut shown, mut pause) = (Shown::default(), LOOK);
-        while shown.changes(output, &list.items)? {
+        while shown.changes(output, R::head, &chosen.items)? {
             sleep(pause).await;
             let began = Instant::now();
-            list = self.chosen(patiently(&all).await?, labelled)?;
+            list = patiently(&all).await?;
+            chosen = self.chosen(R::head, objects(&list), labelled)?;
             // A long list is asked for less often.
             pause = (began.elapsed() * 4).clamp(LOOK, 10 * LOOK);
         }
@@ -87,14 +89,14 @@ impl Listing {
     }
 
     /// What the API is asked for.
-    fn page<R: Row>(&self, labelled: Labelled) -> Result<Page, CliError> {
+    fn page(&self, head: Head, labelled: Labelled) -> Result<Page, CliError> {
         let selector = self.selector.as_ref().filter(|selector| !selector.is_empty());
         if selector.is_some() && labelled == Labelled::Not {
             return Err(CliError::usage(
                 "these objects have no labels",
                 format!(
                     "use --filter with one of these columns: {}",
-                    columns::<R>().join(", ")
+                    columns(head).join(", ")
                 ),
             ));
         }
@@ -109,18 +111,23 @@ impl Listing {
     }
 
     /// What is shown of the API's answer.
-    fn chosen<R: Row + Serialize>(&self, mut list: List<R>, labelled: Labelled) -> Result<List<R>, CliError> {
+    fn chosen<'a>(
+        &self,
+        head: Head,
+        mut list: List<&'a dyn Object>,
+        labelled: Labelled,
+    ) -> Result<List<&'a dyn Object>, CliError> {
         if let Some(selector) = self.selector.as_ref().filter(|_| labelled == Labelled::Here) {
-            list.items.retain(|item| {
+            list.items.retain(|&item| {
                 let item = as_sent::json(item);
                 selector.holds(|key| item["labels"][key].as_str())
             });
         }
         if let Some(filter) = &self.filter {
             let unknown = RefCell::new(None);
-            list.items.retain(|item| {
-                let cells = as_sent::cells(item, true);
-                filter.holds(|key| match column::<R>(key) {
+            list.items.retain(|&item| {
+                let cells = as_sent::cells(head, item, true);
+                filter.holds(|key| match column(head, key) {
                     Ok(at) => cells.get(at),
                     Err(failure) => {
                         unknown.replace(Some(failure));
@@ -131,7 +138,7 @@ impl Listing {
             unknown.into_inner().map_or(Ok(()), Err)?;
         }
         if let Some(by) = &self.sort_by {
-            sort(&mut list.items, by)?;
+            sort(head, &mut list.items, by)?;
         }
         list.items
             .truncate(self.limit.map_or(usize::MAX, |limit| limit as usize));
@@ -140,16 +147,16 @@ impl Listing {
 }
 
 /// The columns, as options name them.
-fn columns<R: Row>() -> Vec<String> {
-    R::head(true).into_iter().map(as_option).collect()
+fn columns(head: Head) -> Vec<String> {
+    head(true).into_iter().map(as_option).collect()
 }
 
 fn as_option(column: &str) -> String {
     column.to_lowercase().replace([' ', '_'], "-")
 }
 
-fn column<R: Row>(name: &str) -> Result<usize, CliError> {
-    let (all, wanted) = (columns::<R>(), as_option(name));
+fn column(head: Head, name: &str) -> Result<usize, CliError> {
+    let (all, wanted) = (columns(head), as_option(name));
     let unknown = || {
         CliError::usage(
             format!("there is no column `{name}`"),
@@ -159,21 +166,21 @@ fn column<R: Row>(name: &str) -> Result<usize, CliError> {
     all.iter().position(|one| *one == wanted).ok_or_else(unknown)
 }
 
-fn sort<R: Row + Serialize>(items: &mut [R], by: &str) -> Result<(), CliError> {
+fn sort(head: Head, items: &mut [&dyn Object], by: &str) -> Result<(), CliError> {
     if by.starts_with(['.', '$', '{']) {
         let path = path(by.trim_matches(['{', '}']))
             .map_err(|why| CliError::usage(why, "pass a JSONPath or a column name to --sort-by"))?;
-        let field = |item: &R| path.query(&as_sent::json(item)).first().map(bare);
-        if !items.is_empty() && items.iter().all(|item| field(item).is_none()) {
+        let field = |item: &dyn Object| path.query(&as_sent::json(item)).first().map(bare);
+        if !items.is_empty() && items.iter().all(|&item| field(item).is_none()) {
             return Err(CliError::usage(
                 format!("no object has the field `{by}`"),
                 "`-o json` shows the available fields",
             ));
         }
-        items.sort_by_cached_key(|item| field(item).map(rank));
+        items.sort_by_cached_key(|&item| field(item).map(rank));
     } else {
-        let at = column::<R>(by)?;
-        items.sort_by_cached_key(|item| as_sent::cells(item, true).into_iter().nth(at).map(rank));
+        let at = column(head, by)?;
+        items.sort_by_cached_key(|&item| as_sent::cells(head, item, true).into_iter().nth(at).map(rank));
     }
     Ok(())
 }
@@ -212,12 +219,12 @@ struct Shown {
 
 impl Shown {
     /// Shows what is new, changed or gone; whether anybody still reads.
-    fn changes<R: Row + Serialize>(&mut self, output: &Output, items: &[R]) -> Result<bool, CliError> {
-        let (head, mut before) = (R::head(output.wide()), std::mem::take(&mut self.objects));
+    fn changes(&mut self, output: &Output, head: Head, items: &[&dyn Object]) -> Result<bool, CliError> {
+        let (columns, mut before) = (head(output.wide()), std::mem::take(&mut self.objects));
         let mut changed = Vec::new();
-        for item in items {
+        for &item in items {
             let now = if output.is_table() {
-                let cells = head.iter().zip(as_sent::cells(item, output.wide()));
+                let cells = columns.iter().zip(as_sent::cells(head, item, output.wide()));
                 cells
                     .filter(|(column, _)| !BY_TIME.contains(column))
                     .map(|(_, cell)| cell)
@@ -225,7 +232,7 @@ impl Shown {
             } else {
                 as_sent::json(item)
             };
-            let name = name_of(item);
+            let name = name_of(item.row(false));
             if before.remove(&name).as_ref() != Some(&now) {
                 changed.push(item);
             }
@@ -233,11 +240,13 @@ impl Shown {
         }
         let gone = before.into_keys();
         if output.is_table() {
-            let head = (self.widths.is_empty() && output.has_headers())
-                .then(|| head.iter().map(ToString::to_string).collect());
-            let rows = head
-                .into_iter()
-                .chain(changed.iter().map(|item| as_sent::cells(*item, output.wide())));
+            let first = (self.widths.is_empty() && output.has_headers())
+                .then(|| columns.iter().map(ToString::to_string).collect());
+            let rows = first.into_iter().chain(
+                changed
+                    .iter()
+                    .map(|item| as_sent::cells(head, *item, output.wide())),
+            );
             return self.print(
                 rows.chain(gone.map(|name| vec![name, "gone".to_owned()]))
                     .collect(),

@@ -1,28 +1,27 @@
 //! Output that shows what a newer manager sent, in place of the part of it that this program has types for.
 
-use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Row;
+use super::{Data, Head, Object};
 use crate::client::originals;
 
 /// The JSON of an answer, or of an object in a list, as the manager sent it.
-pub fn json(typed: &impl Serialize) -> Value {
+pub fn json(typed: &dyn Data) -> Value {
     let typed = json!(typed);
     originals::of(&typed).unwrap_or(typed)
 }
 
 /// The JSON of a typed answer and what the manager sent, if these differ.
-pub fn both(typed: &impl Serialize) -> Option<(Value, Value)> {
+pub fn both(typed: &dyn Data) -> Option<(Value, Value)> {
     let typed = originals::any().then(|| json!(typed))?;
     originals::of(&typed).map(|sent| (typed, sent))
 }
 
 /// The cells of an object, with the manager's words for unknown states.
-pub fn cells<R: Row + Serialize>(object: &R, wide: bool) -> Vec<String> {
-    let mut cells = object.cells(wide);
+pub fn cells(head: Head, object: &dyn Object, wide: bool) -> Vec<String> {
+    let mut cells = object.row(wide);
     if let Some((typed, sent)) = both(object) {
-        correct_row(&R::head(wide), &mut cells, &typed, &sent);
+        correct_row(&head(wide), &mut cells, &typed, &sent);
     }
     cells
 }

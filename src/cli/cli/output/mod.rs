@@ -12,7 +12,8 @@ use std::{
 };
 
 use comfy_table::{Table, presets::NOTHING};
-use serde::Serialize;
+use erased_serde::Serialize as Data;
+use serde::{Serialize, Serializer};
 use serde_json::{
     Value, json,
     value::{RawValue, to_raw_value},
@@ -38,6 +39,40 @@ pub trait Row {
     fn head(wide: bool) -> Vec<&'static str>;
     /// The cells.
     fn cells(&self, wide: bool) -> Vec<String>;
+}
+
+/// The [`Row::head`] of a type.
+pub(crate) type Head = fn(bool) -> Vec<&'static str>;
+
+/// An object of a list behind a `dyn` reference, so that the code for lists is compiled only once.
+pub(crate) trait Object: Data {
+    /// Its [`Row::cells`].
+    fn row(&self, wide: bool) -> Vec<String>;
+}
+
+impl<R: Row + Serialize> Object for R {
+    fn row(&self, wide: bool) -> Vec<String> {
+        self.cells(wide)
+    }
+}
+
+impl Serialize for dyn Object + '_ {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        erased_serde::serialize(self, to)
+    }
+}
+
+/// The same list, without the type of its objects.
+pub(crate) fn objects<R: Object>(list: &List<R>) -> List<&dyn Object> {
+    let mut items = Vec::<&dyn Object>::new();
+    for item in &list.items {
+        items.push(item);
+    }
+    List {
+        items,
+        next: list.next.clone(),
+        revision: list.revision,
+    }
 }
 
 /// Writes answers to standard output.
@@ -113,8 +148,8 @@ pub fn aligned(rows: impl IntoIterator<Item = Vec<String>>) -> String {
 }
 
 /// What a row is called: its first cell.
-pub fn name_of<R: Row>(row: &R) -> String {
-    row.cells(false).into_iter().next().unwrap_or_default()
+pub fn name_of(cells: Vec<String>) -> String {
+    cells.into_iter().next().unwrap_or_default()
 }
 
 impl Output {
@@ -151,14 +186,15 @@ impl Output {
     }
 
     /// A value as data. An answer is shown as the manager sent it.
-    pub fn value<T: Serialize>(&self, value: &T) -> Result<(), CliError> {
+    pub fn value(&self, value: &dyn Data) -> Result<(), CliError> {
         match as_sent::both(value) {
             Some((_, sent)) => self.data(&sent),
             None => self.data(value),
         }
     }
 
-    fn data<T: Serialize>(&self, value: &T) -> Result<(), CliError> {
+    /// The value has no static type, so that the serializers of JSON and YAML are compiled only once.
+    fn data(&self, value: &dyn Data) -> Result<(), CliError> {
         let unwritable =
             |error: String| CliError::local(format!("cannot format the response: {error}"), "try `-o json`");
         match self.format {
@@ -171,7 +207,7 @@ impl Output {
                 }
                 // Each value stays on one line, where `grep` finds it.
                 let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-                let yaml = serde_saphyr::to_string_with_options(value, options);
+                let yaml = serde_saphyr::to_string_with_options(&value, options);
                 let yaml = yaml.map_err(|error| unwritable(error.to_string()))?;
                 if yaml.lines().all(is_plain) {
                     return print(yaml.as_bytes());
@@ -224,18 +260,25 @@ impl Output {
     }
 
     /// Objects as a table or by their names, or `whole` as data.
-    pub fn rows<R: Row, T: Serialize>(&self, rows: &[R], whole: &T) -> Result<(), CliError> {
+    pub fn rows<R: Row>(&self, rows: &[R], whole: &dyn Data) -> Result<(), CliError> {
+        self.rows_by_index(R::head, rows.len(), &|at, wide| rows[at].cells(wide), whole)
+    }
+
+    fn rows_by_index(
+        &self,
+        head: Head,
+        count: usize,
+        cells: &dyn Fn(usize, bool) -> Vec<String>,
+        whole: &dyn Data,
+    ) -> Result<(), CliError> {
+        let rows = (0..count).map(|at| cells(at, self.wide()));
         if self.is_names() {
-            let names: Vec<_> = rows
-                .iter()
-                .map(|row| format!("{}\n", escaped(&name_of(row))))
-                .collect();
+            let names: Vec<_> = rows.map(|row| format!("{}\n", escaped(&name_of(row)))).collect();
             print(names.concat().as_bytes())
         } else if !self.is_table() {
             self.value(whole)
         } else {
-            let cells = rows.iter().map(|row| row.cells(self.wide())).collect();
-            self.table(&R::head(self.wide()), cells, as_sent::both(whole))
+            self.table(&head(self.wide()), rows.collect(), as_sent::both(whole))
         }
     }
 
@@ -258,10 +301,15 @@ impl Output {
 
     /// A list.
     pub fn list<R: Row + Serialize>(&self, list: &List<R>) -> Result<(), CliError> {
+        self.objects(R::head, &objects(list))
+    }
+
+    /// A list whose objects have these columns.
+    pub(crate) fn objects(&self, head: Head, list: &List<&dyn Object>) -> Result<(), CliError> {
         if matches!(self.format, Format::JsonLines) {
-            return list.items.iter().try_for_each(|item| self.value(item));
+            return list.items.iter().try_for_each(|item| self.value(*item));
         }
-        self.rows(&list.items, list)?;
+        self.rows_by_index(head, list.items.len(), &|at, wide| list.items[at].row(wide), list)?;
         if self.is_table() && list.next.is_some() {
             eprintln!("more results exist; omit --limit to see them all");
         }
@@ -274,7 +322,7 @@ impl Output {
     }
 
     /// Prints `sentence` if the output format is a table, and otherwise `value` in the selected format.
-    pub fn print_result<T: Serialize>(&self, sentence: &str, value: &T) -> Result<(), CliError> {
+    pub fn print_result(&self, sentence: &str, value: &dyn Data) -> Result<(), CliError> {
         if self.is_table() {
             print_lines(&format!("{sentence}\n"))
         } else {
