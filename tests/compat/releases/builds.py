@@ -3,11 +3,13 @@
 Everything is cached in `target/compat`. A file appears there only when it is complete, so an interrupted run can be repeated.
 """
 
+import json
 import os
 import shutil
 import subprocess
 from pathlib import Path
 
+import workspace
 from harness import ROOT, Failure, capture, progress, require
 
 # The released commits, oldest first.
@@ -50,8 +52,9 @@ def source(commit: str) -> Path:
 def touched_source(commit: str) -> Path:
     """The releases share target directories, where cargo tells their crates apart only by modification time."""
     directory = source(commit)
-    for root in ("lib.rs", "main.rs"):
-        (directory / "src" / root).touch()
+    # This includes the root and the build script of each member crate.
+    for file in (directory / "src").rglob("*.rs"):
+        file.touch()
     return directory
 
 
@@ -66,16 +69,29 @@ def binary(commit: str) -> Path:
     return cached
 
 
+def library_packages(directory: Path) -> list[str]:
+    """Returns `quorate`, followed by the members of its workspace that it depends on, directly or not."""
+    metadata = json.loads(capture(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=directory))
+    members = {package["name"]: package["dependencies"] for package in metadata["packages"]}
+    found = ["quorate"]
+    for name in found:
+        needed = {one["name"] for one in members[name] if one["kind"] is None and "path" in one}
+        found += sorted(needed.intersection(members).difference(found))
+    return found
+
+
 def document(directory: Path, output: Path) -> Path:
-    """Writes the rustdoc JSON of the crate in a directory, with the options that cargo-semver-checks expects."""
-    target = CACHE / "rustdoc"
-    # Cargo runs rustdoc again when this file is missing, so moving it away keeps one tree's result from standing for another's.
-    written = target / "doc" / "quorate.json"
-    written.unlink(missing_ok=True)
-    as_json = ["-Z", "unstable-options", "--output-format", "json"]
-    everything = ["--document-private-items", "--document-hidden-items", "--cap-lints=allow"]
-    cargo(directory, "rustdoc", "--locked", "--lib", "--target-dir", target, *as_json, "--", *everything, RUSTC_BOOTSTRAP="1")
-    return written.replace(output)
+    """Writes the rustdoc JSON of the library in a directory, with the options that cargo-semver-checks expects."""
+    target, packages = CACHE / "rustdoc", library_packages(directory)
+    selection: list[str | Path] = ["--locked", "--target-dir", target, *(f"--package={name}" for name in packages)]
+    # All trees share the target directory, where cargo would take the crates of one tree for those of another.
+    cargo(directory, "clean", *selection)
+    shutil.rmtree(target / "doc", ignore_errors=True)
+    flags = "-Z unstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow"
+    cargo(directory, "doc", "--lib", "--no-deps", *selection, RUSTC_BOOTSTRAP="1", RUSTDOCFLAGS=flags)
+    merged = target / "merged.json"
+    workspace.merge([target / "doc" / f"{name.replace('-', '_')}.json" for name in packages], merged)
+    return merged.replace(output)
 
 
 def release_rustdoc(commit: str) -> Path:
@@ -84,7 +100,7 @@ def release_rustdoc(commit: str) -> Path:
     cached = CACHE / commit / f"rustdoc-{toolchain}.json"
     if not cached.exists():
         progress(f"documenting {commit}")
-        document(touched_source(commit), cached)
+        document(source(commit), cached)
     return cached
 
 
@@ -101,6 +117,8 @@ def semver_checks() -> Path:
     if not program.exists() or capture([program, "--version"]).split()[-1] != SEMVER_CHECKS_VERSION:
         progress(f"installing cargo-semver-checks {SEMVER_CHECKS_VERSION}, which takes several minutes and is done once")
         crate = f"cargo-semver-checks@{SEMVER_CHECKS_VERSION}"
-        cargo(ROOT, "install", "--locked", "--debug", "--root", tools, "--target-dir", tools / "build", crate)
+        # Its manifest optimises all dependencies, even in a debug build.
+        quickly = ["--debug", "--config", 'profile.dev.package."*".opt-level=0']
+        cargo(ROOT, "install", "--locked", *quickly, "--root", tools, "--target-dir", tools / "build", crate)
         shutil.rmtree(tools / "build")
     return program

@@ -1,8 +1,8 @@
 """Checks that no public Rust item of a release was removed or changed.
 
-A finding is the path of an item that was removed or has another type, or any other failure of cargo-semver-checks as
-`lint: message`. `exceptions/<release>.txt` lists the accepted findings. Any other finding fails the step, and so does an
-exception that is no longer needed.
+A finding is the path of an item that was removed, was hidden or has another type, or any other failure of cargo-semver-checks
+as `lint: message`. The path of a trait impl is `Type::<impl Trait for Type>`. `exceptions/<release>.txt` lists the accepted
+findings. Any other finding fails the step, and so does an exception that is no longer needed.
 """
 
 import re
@@ -53,6 +53,8 @@ def semver_findings(baseline: Path, current: Path) -> dict[str, str]:
 def is_about(finding: str, path: str) -> bool:
     """Whether a finding of cargo-semver-checks names an item. It writes members as `T::m`, `T.m` or `field m of struct T`."""
     text = finding.partition(": ")[2]
+    if impl := re.search(r"::<impl (\w+).* for (\w+)", path):
+        return text == f"type {impl[2]} no longer derives {impl[1]}"
     *parents, name = path.removesuffix("()").split("::")
     if parents and parents[-1][0].isupper():
         return {parents[-1], name} <= set(re.findall(r"\w+", text))

@@ -1,7 +1,8 @@
 """Finds public Rust items that were removed or have another type. cargo-semver-checks does not compare types.
 
-It compares the types of fields, parameters, results, constants and type aliases in two files of rustdoc JSON. Lifetimes and
-the bounds of named type parameters are ignored.
+It compares the types of fields, parameters, results, constants and type aliases in two files of rustdoc JSON, and the trait
+impls, of which cargo-semver-checks compares only derived and automatic ones. Lifetimes and the bounds of named type parameters
+are ignored. An item that is `#[doc(hidden)]` is not public, unless it is also deprecated.
 """
 
 import json
@@ -40,6 +41,21 @@ def variant_of(value: Item) -> tuple[str, Any]:
     return next(iter(value.items()))
 
 
+def is_hidden(item: Item) -> bool:
+    return "doc(hidden)" in str(item["attrs"]) and not item["deprecation"]
+
+
+def mentioned(value: Any) -> Iterator[int]:
+    """Yields the ids of the types and traits that the JSON of a type names, outermost first."""
+    if isinstance(value, dict):
+        if "id" in value:
+            yield value["id"]
+        value = list(value.values())
+    if isinstance(value, list):
+        for one in value:
+            yield from mentioned(one)
+
+
 class Crate:
     """The public items of a crate by path. A path of a plain type alias leads to the type that it stands for."""
 
@@ -49,16 +65,18 @@ class Crate:
         paths = {int(key): summary["path"] for key, summary in document["paths"].items()}
         self._names = {key: RENAMED.get("::".join(path), path[-1]) for key, path in paths.items()}
         self.items = dict(self._exports(self._index[document["root"]], ""))
+        self._trait_impls = self._public_trait_impls()
 
     def _exports(self, module: Item, prefix: str) -> Iterator[tuple[str, Item]]:
         for item in (self._index[one] for one in module["inner"]["module"]["items"]):
-            if item["visibility"] != "public" or "doc(hidden)" in str(item["attrs"]) and not item["deprecation"]:
+            if item["visibility"] != "public" or is_hidden(item):
                 continue
             name, use = item["name"], item["inner"].get("use")
             if use:
-                if use["id"] not in self._index:
+                # The re-export of a dependency's item stands for that item, which the document does not describe.
+                name, item = use["name"], self._index.get(use["id"], item)
+                if is_hidden(item):
                     continue
-                name, item = use["name"], self._index[use["id"]]
             if "module" in item["inner"]:
                 yield from self._exports(item, prefix if use and use["is_glob"] else f"{prefix}{name}::")
             else:
@@ -70,6 +88,22 @@ class Crate:
             return self._behind_alias(self._index[path["id"]])
         return item
 
+    def _public_trait_impls(self) -> dict[int, list[Item]]:
+        """Groups the impls that name only public items by the first of them, which is their type unless that is foreign."""
+        public = {item["id"] for item in self.items.values()}
+        impls: dict[int, list[Item]] = {}
+        for item in self._index.values():
+            block = item["inner"].get("impl")
+            if not block or not block["trait"] or block["is_synthetic"] or block["blanket_impl"] or is_hidden(item):
+                continue
+            named = [self._index[one] for one in mentioned([block["for"], block["trait"]]) if one in self._index]
+            local = [self._behind_alias(one) for one in named if one["crate_id"] == 0]
+            # A private alias does not make an impl private.
+            local_ids = [one["id"] for one in local if one["id"] in public or "type_alias" not in one["inner"]]
+            if local_ids and public.issuperset(local_ids):
+                impls.setdefault(local_ids[0], []).append(block)
+        return impls
+
     def use_names_of(self, newer: "Crate") -> None:
         """Calls each type by its name in a newer crate, so that a rename with an alias is not a change."""
         for path in sorted(self.items.keys() & newer.items.keys()):
@@ -78,6 +112,8 @@ class Crate:
     def signatures(self, path: str, item: Item) -> Iterator[tuple[str, str]]:
         """Yields the path and the type of an item, and of each of its members."""
         kind, inner = variant_of(item["inner"])
+        for block in self._trait_impls.get(item["id"], []):
+            yield f"{path}::<impl {self._path(block['trait'])} for {self._type(block['for'])}>", self._associated_types(block)
         if kind == "function":
             # The parentheses tell a method from a field of the same name.
             yield f"{path}()", ("async " if inner["header"]["is_async"] else "") + self._function(inner["sig"])
@@ -88,6 +124,10 @@ class Crate:
             yield path, f"[{self._type(inner['type']['array']['type'])}; _]"
         elif kind in ("constant", "assoc_const", "static", "type_alias"):
             yield path, self._type(inner["type"])
+        elif kind == "use":
+            yield path, self._names.get(inner["id"], inner["source"])
+        elif kind == "macro":
+            yield f"{path}!", kind
         elif kind in ("struct", "enum", "variant", "trait"):
             yield path, kind
             for member in self._members(inner):
@@ -100,10 +140,15 @@ class Crate:
         if isinstance(inner.get("kind"), dict):
             shape, fields = variant_of(inner["kind"])
             members += fields if shape == "tuple" else fields["fields"]
-        for block in (self._index[one]["inner"]["impl"] for one in inner.get("impls", [])):
-            if block["trait"] is None:
+        for item in (self._index[one] for one in inner.get("impls", [])):
+            block = item["inner"]["impl"]
+            if block["trait"] is None and not is_hidden(item):
                 members += [one for one in block["items"] if self._index[one]["visibility"] == "public"]
-        return [self._index[member] for member in members if member in self._index]
+        return [self._index[member] for member in members if member in self._index and not is_hidden(self._index[member])]
+
+    def _associated_types(self, block: Item) -> str:
+        types = {item["name"]: item["inner"].get("assoc_type") for item in (self._index[one] for one in block["items"])}
+        return ", ".join(f"{name} = {self._type(one['type'])}" for name, one in sorted(types.items()) if one)
 
     def _function(self, signature: Item) -> str:
         inputs = ", ".join(self._type(type_) for _, type_ in signature["inputs"])
@@ -152,6 +197,11 @@ class Crate:
         return f"{name}<{', '.join(types)}>" if types else name
 
 
+def parent(member: str) -> str:
+    """Returns the path of the item to which a member or a trait impl belongs."""
+    return member.partition("::<")[0] if "::<" in member else member.rpartition("::")[0]
+
+
 def changes(baseline: Path, current: Path) -> dict[str, str]:
     """Returns what was removed or has another type, by its path in the baseline. Members of a removed item are left out."""
     old, new = Crate(baseline), Crate(current)
@@ -163,6 +213,6 @@ def changes(baseline: Path, current: Path) -> dict[str, str]:
             if member in now:
                 if now[member] != before:
                     found[member] = f"was `{before}`, is `{now[member]}`"
-            elif member in (path, f"{path}()") or member.rpartition("::")[0] in now:
-                found[member] = "was removed"
+            elif member in (path, f"{path}()", f"{path}!") or parent(member) in now:
+                found[member] = "was removed or hidden"
     return found
