@@ -60,6 +60,7 @@
 //!
 //! | crate | purpose | modules | depends on |
 //! |---|---|---|---|
+//! | tracing | the `tracing` library, with the public module paths as log targets; every crate that logs uses it | | |
 //! | model | the objects of a cluster, and the commands that change them | [`failpoints`] [`injected_bugs`] [`model`] [`command`] | |
 //! | state | the replicated state machine and the planner | [`state`] [`plan`] | model |
 //! | runtime | what every process needs: configuration, logs, metrics, tasks, name resolution and framing | [`backoff`] [`rate_limit`] [`destinations`] [`machine`] [`task`] [`wire`] [`config`] [`telemetry`] [`otlp`] | model |

@@ -11,7 +11,6 @@
 #[doc(hidden)]
 pub mod latency;
 mod repeats;
-mod targets;
 
 use std::fmt;
 use std::io::{self, IsTerminal};
@@ -285,13 +284,13 @@ where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
     let filter = EnvFilter::builder()
-        .parse(targets::for_all_crates(&directives(&config.level)))
+        .parse(directives(&config.level))
         .map_err(TelemetryError::Level)?;
     // Who looks for a fault wants every line.
     let repeats = (overall(&config.level) < LevelFilter::DEBUG).then_some(repeats);
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(targets::PublicTargets { inner: writer, format: config.format })
+        .with_writer(writer)
         // It would tell standard error that standard error can't be written, and panic there.
         .log_internal_errors(false)
         .with_ansi(colours);
@@ -334,10 +333,6 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for ShownJson<W> {
 
     fn make_writer(&'a self) -> Self::Writer {
         ShownJson(self.0.make_writer())
-    }
-
-    fn make_writer_for(&'a self, event: &tracing::Metadata<'_>) -> Self::Writer {
-        ShownJson(self.0.make_writer_for(event))
     }
 }
 

@@ -21,8 +21,6 @@ use tracing::{
 };
 use tracing_subscriber::layer::{Context, Layer};
 
-use super::targets::public_target;
-
 /// Fields that may differ between lines that are the same.
 const CIRCUMSTANCES: [&str; 3] = ["error", "left_out", "tried"];
 
@@ -117,13 +115,13 @@ impl<S: Subscriber> Layer<S> for Repeats {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let about = event.metadata();
         // The more a level says, the greater it is.
-        if *about.level() > Level::WARN || about.target() == module_path!() {
+        if *about.level() > Level::WARN || about.target() == tracing::target!() {
             return true;
         }
         let mut line = Line::default();
         event.record(&mut line);
         let mut known = self.lock();
-        let is_upset = |target: &&str| public_target(about.target()).starts_with(target);
+        let is_upset = |target: &&str| about.target().starts_with(target);
         if known.is_ending && UPSET_BY_THE_END.iter().any(is_upset) {
             return false;
         }

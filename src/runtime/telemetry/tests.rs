@@ -61,6 +61,29 @@ fn lines_name_modules_by_their_public_path() {
 }
 
 #[test]
+fn the_subscriber_of_an_embedding_program_sees_public_paths() {
+    let buffer = Buffer::default();
+    let writer = buffer.clone();
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter("off,quorate::telemetry=debug")
+        .with_writer(move || writer.clone())
+        .with_ansi(false)
+        .without_time()
+        .finish();
+    tracing::subscriber::with_default(subscriber, || {
+        assert!(tracing::enabled!(tracing::Level::DEBUG));
+        let span = tracing::debug_span!("request", id = 7);
+        tracing::debug!(parent: &span, status = 200, "answered");
+        tracing::warn!("slow");
+        tracing::warn!(target: "audit", "filtered out");
+    });
+    assert_eq!(
+        String::from_utf8_lossy(&buffer.0.lock().unwrap()),
+        "DEBUG request{id=7}: quorate::telemetry::tests: answered status=200\n WARN quorate::telemetry::tests: slow\n"
+    );
+}
+
+#[test]
 fn noisy_libraries_are_held_down_unless_asked_for() {
     let has = |level: &str| {
         let lines = logged(level, LogFormat::Text).join("\n");
