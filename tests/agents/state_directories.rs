@@ -1,6 +1,9 @@
 //! State directories: an unmodified program keeps its files through crashes, moves and the loss of its container.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use quorate::{client::Page, dev::docker::docker, model::AgentState};
 use serde_json::json;
@@ -159,11 +162,29 @@ async fn a_directory_that_cannot_be_saved_outlasts_a_move_and_an_update() {
         .await;
 }
 
+/// Changes the boot id that is recorded for a directory.
+fn pretend_reboot(directory: &Path) {
+    let marker = directory.with_extension("json");
+    let text = fs::read_to_string(&marker).unwrap();
+    fs::write(marker, text.replace(r#""boot":""#, r#""boot":"before "#)).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_from_before_a_reboot_is_set_aside_until_its_agent_is_deleted() {
+async fn a_directory_from_before_a_reboot_is_used() {
+    let stage = Stage::with_processes(&["a"]).await;
+    pretend_reboot(&deploy_with_notes(&stage).await);
+    stage.ok("agent restart app --wait").await;
+    assert_eq!(notes(&stage).await, "friday");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_restore_after_reboot_a_directory_is_set_aside_until_its_agent_is_deleted() {
     let mut stage = Stage::without_docker(Cluster::of(3)).await;
     stage
-        .add_process_with("a", |command| _ = command.env("QUORATE_ASSESS_EVERY", "1s"))
+        .add_process_with("a", |command| {
+            command.env("QUORATE_ASSESS_EVERY", "1s");
+            command.env("QUORATE_AGENTS_RESTORE_AFTER_REBOOT", "true");
+        })
         .await;
     stage
         .deploy(
@@ -174,11 +195,7 @@ async fn a_directory_from_before_a_reboot_is_set_aside_until_its_agent_is_delete
         .await;
     let path = directory(&stage).await;
     fs::write(path.join("notes"), "torn").unwrap();
-    let marker = path.with_extension("json");
-    let text = fs::read_to_string(&marker)
-        .unwrap()
-        .replace(r#""boot":""#, r#""boot":"before "#);
-    fs::write(marker, text).unwrap();
+    pretend_reboot(&path);
 
     stage.ok("agent restart app --wait").await;
     assert!(!directory(&stage).await.join("notes").exists());

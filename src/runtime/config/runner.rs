@@ -98,6 +98,9 @@ pub struct AgentsConfig {
     /// Print agents' output as JSON lines on the runner's standard output.
     #[serde(default)]
     pub print_output: bool,
+    /// After a reboot, restore each state directory from its last save instead of using the files on the disk.
+    #[serde(default)]
+    pub restore_after_reboot: bool,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -122,6 +125,7 @@ impl Default for AgentsConfig {
             memory_rlimit: false,
             unnamed_users: false,
             print_output: false,
+            restore_after_reboot: false,
         }
     }
 }

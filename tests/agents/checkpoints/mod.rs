@@ -2,6 +2,7 @@
 
 mod blobs;
 mod limits;
+mod power_cuts;
 mod recovery;
 pub mod restores;
 mod saving;

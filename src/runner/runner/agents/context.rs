@@ -37,6 +37,8 @@ use crate::{
 pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
     pub state: Arc<StateStore>,
+    /// Whether replicas start from their last save after a reboot, and not from the local disk.
+    pub restore_after_reboot: bool,
     pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
@@ -89,6 +91,7 @@ impl RunnerServices {
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
             state: Arc::new(StateStore::new(&dirs.agents)),
+            restore_after_reboot: config.agents.restore_after_reboot,
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             export: OutputExport::new(dirs.clone(), config.agents.print_output),

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::runner::isolation::account::Account;
+use crate::runner::{checkpoints::flush::sync_dir, isolation::account::Account};
 
 /// The name of a file that is being copied. No kept file has it, because a path cannot start with `/`.
 const PARTIAL: &str = "%partial";
@@ -85,8 +85,11 @@ impl KeptFiles<'_> {
                     let mut file = File::create_new(&partial)?;
                     io::copy(&mut File::open(source)?, &mut file)?;
                     owner.map_or(Ok(()), |owner| fchown(&file, Some(owner.user), Some(owner.group)))?;
+                    // The directory is used after a power cut, where an empty file would pass for a complete copy.
+                    file.sync_all()?;
                     fs::rename(partial, self.place_of(&name))?;
                 }
+                sync_dir(self.state_dir)?;
             }
         }
         Ok(())

@@ -1,18 +1,26 @@
 //! The file next to a state directory that records which checkpoint the directory is based on.
 //!
-//! Without it, the directory is incomplete and is never saved. The directory is not synced, so a restart of the machine can
-//! tear it. The marker is, or such a restart could make unsaved files look disposable.
+//! Without it, the directory is incomplete and is never saved. It is always synced, or a reboot could make unsaved files look
+//! disposable.
+//!
+//! After a reboot, the directory has what reached the disk. That may be older than the latest checkpoint: a save reads the page
+//! cache, and a virtual machine can boot from an earlier snapshot of its disk. So the marker also records which checkpoints the disk
+//! is known to have. If the latest one is not among them, the replica starts from that checkpoint instead.
 
 use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
 
+use super::flush::sync_dir;
 use crate::{
     machine::boot_id,
-    model::{ContainerId, Name, ReplicaId, Revision},
+    model::{BlobId, Checkpoint, ContainerId, Name, ReplicaId, Revision},
 };
 
 pub(super) const FILE: &str = "state.json";
+
+/// The limit of [`Marker::unconfirmed`].
+const MAX_UNCONFIRMED: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Marker {
@@ -27,6 +35,16 @@ pub(super) struct Marker {
     /// Whether an earlier epoch left unsaved changes, and nothing has been saved since.
     #[serde(default)]
     pub inherited: bool,
+    /// Whether the disk has everything in `base`. Runners before version 0.4 do not sync the directory.
+    #[serde(default)]
+    pub synced: bool,
+    /// The SHA-256 of each later save that the disk has. The managers may have committed one whose response did not arrive.
+    #[serde(default)]
+    pub unconfirmed: Vec<String>,
+    /// Whether a flush has failed since the directory was restored. Linux reports a write error once and does not write those
+    /// pages again, so no later flush proves anything.
+    #[serde(default)]
+    pub flush_failed: bool,
     /// Absent if a runner before version 0.3 wrote the marker.
     #[serde(default)]
     pub origin: Option<Origin>,
@@ -59,15 +77,120 @@ impl Marker {
     }
 
     pub(super) fn write(&self, parent: &Path) -> io::Result<()> {
+        let _lock = lock(parent)?;
+        self.write_locked(parent)
+    }
+
+    /// Writes the marker, unless another writer has changed it from `expected`.
+    pub(super) fn replace(&self, parent: &Path, expected: &Self) -> io::Result<()> {
+        let _lock = lock(parent)?;
+        if Self::try_read(parent)?.as_ref() != Some(expected) {
+            return Ok(());
+        }
+        self.write_locked(parent)
+    }
+
+    fn write_locked(&self, parent: &Path) -> io::Result<()> {
         let new = parent.join(FILE).with_extension("new");
         fs::write(&new, serde_json::to_vec(self)?)?;
         fs::File::open(&new)?.sync_all()?;
         fs::rename(new, parent.join(FILE))?;
-        fs::File::open(parent)?.sync_all()
+        sync_dir(parent)
     }
 
-    /// Whether the machine has not restarted since the marker was written.
-    pub(super) fn is_intact(&self) -> bool {
-        self.boot == boot_id()
+    /// Records the result of a flush. A failure stops neither a start nor a save, which matters most when the disk is failing.
+    pub(super) fn record_flush(&mut self, parent: &Path, flushed: io::Result<()>) {
+        if let Err(error) = flushed {
+            tracing::warn!(dir = %parent.display(), %error, "cannot sync a state directory; after a reboot, its replica will start from its last save");
+            self.flush_failed = true;
+        }
+        self.synced = !self.flush_failed;
+    }
+
+    /// Records a save whose files have just been flushed.
+    pub(super) fn add_unconfirmed(&mut self, save: BlobId) {
+        let save = save.to_string();
+        if self.unconfirmed.contains(&save) {
+            return;
+        }
+        if self.unconfirmed.len() >= MAX_UNCONFIRMED {
+            // The saves in the middle of an outage are the least likely to have reached a manager.
+            self.unconfirmed.remove(MAX_UNCONFIRMED / 2);
+        }
+        self.unconfirmed.push(save);
+    }
+
+    /// Whether the directory on the disk is known to be at least as new as the latest checkpoint.
+    pub(super) fn disk_has(&self, latest: Option<Checkpoint>) -> bool {
+        self.synced
+            && latest.is_none_or(|latest| {
+                Some(latest.version) <= self.base || self.unconfirmed.contains(&latest.blob.id.to_string())
+            })
+    }
+
+    /// Whether the machine has rebooted since the marker was written.
+    pub(super) fn predates_boot(&self) -> bool {
+        self.boot != boot_id()
+    }
+}
+
+/// Excludes other writers of the marker. The write of a cancelled save may still be waiting for the disk.
+fn lock(parent: &Path) -> io::Result<fs::File> {
+    let dir = fs::File::open(parent)?;
+    dir.lock()?;
+    Ok(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Blob, Timestamp};
+
+    fn save(version: u8) -> Option<Checkpoint> {
+        let id = BlobId([version; 32]);
+        Some(Checkpoint {
+            version: version.into(),
+            blob: Blob { id, bytes: 1 },
+            epoch: 5,
+            at: Timestamp::default(),
+        })
+    }
+
+    fn of_version_0_3() -> Marker {
+        serde_json::from_str(r#"{"boot": "b", "epoch": 5, "base": 10, "dirty": true}"#).unwrap()
+    }
+
+    #[test]
+    fn the_disk_has_only_the_saves_that_were_flushed() {
+        let mut marker = of_version_0_3();
+        assert!(!marker.disk_has(save(10)));
+        marker.record_flush(Path::new(""), Ok(()));
+        // During an outage, no save is confirmed.
+        (11..40).for_each(|version| marker.add_unconfirmed(BlobId([version; 32])));
+        let found = [10, 11, 39, 40].map(|version| marker.disk_has(save(version)));
+        assert_eq!(found, [true, true, true, false]);
+        assert_eq!(marker.unconfirmed.len(), MAX_UNCONFIRMED);
+    }
+
+    #[test]
+    fn a_later_flush_does_not_hide_a_failed_one() {
+        let mut marker = of_version_0_3();
+        for flushed in [Ok(()), Err(io::Error::other("bad sector")), Ok(())] {
+            marker.record_flush(Path::new(""), flushed);
+        }
+        assert!(!marker.disk_has(save(10)));
+    }
+
+    #[test]
+    fn a_cancelled_save_does_not_overwrite_the_marker_of_the_next_process() {
+        let (dir, old) = (tempfile::tempdir().unwrap(), of_version_0_3());
+        let next = Marker {
+            epoch: 6,
+            ..old.clone()
+        };
+        old.write(dir.path()).unwrap();
+        next.replace(dir.path(), &old).unwrap();
+        old.replace(dir.path(), &old).unwrap();
+        assert_eq!(Marker::read(dir.path()), Some(next));
     }
 }

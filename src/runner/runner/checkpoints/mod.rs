@@ -2,9 +2,11 @@
 
 pub(super) mod checkpoint;
 pub(super) mod directory;
+pub(super) mod flush;
 mod freeze;
 mod marker;
 mod ownership;
+mod save;
 mod snapshot;
 pub(super) mod store;
 pub(super) mod transfer;

@@ -17,7 +17,7 @@ use std::{
 use fastcdc::v2020::FastCDC;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 
-use super::freeze::Frozen;
+use super::{flush::Flush, freeze::Frozen};
 use crate::{
     archive::{ArchiveError, Attributes, Packer, digest_during},
     model::{Blob, MAX_ARCHIVE_ENTRIES, MAX_CHUNK_BYTES, MAX_STATE_DIR_BYTES, digest::Digest, error_chain},
@@ -38,6 +38,8 @@ pub(super) struct Snapshot {
     pub path: PathBuf,
     pub blob: Blob,
     pub chunks: Vec<Blob>,
+    /// Writes the archived state of the directory to its own disk.
+    pub flush: Option<Flush>,
 }
 
 impl Drop for Snapshot {
@@ -57,9 +59,11 @@ impl Snapshot {
             path: dir.with_extension(format!("{:016x}.tar", rand::random::<u64>())),
             blob: Digest::default().finish(),
             chunks: Vec::new(),
+            flush: None,
         };
         let frozen = shim.map(Frozen::new).transpose()?;
         write(dir, &snapshot.path).map_err(|error| error_chain(&error))?;
+        snapshot.flush = Some(Flush::prepare(dir).map_err(|error| format!("cannot open it: {error}"))?);
         drop(frozen);
         snapshot
             .cut()

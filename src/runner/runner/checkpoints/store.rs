@@ -16,7 +16,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use super::marker::{self, Marker};
+use super::{
+    flush::sync_dir,
+    marker::{self, Marker},
+};
 use crate::{
     model::{DirectoryStatus, ReplicaId},
     runner::agents::{dirs::passable, removal},
@@ -114,6 +117,8 @@ impl StateStore {
     pub(super) fn clear(&self, entry: &Path) -> io::Result<()> {
         self.set_aside(entry)?;
         ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
+        // After a power cut, the marker must not describe a directory that is partly deleted.
+        sync_dir(entry)?;
         ignore_absent(removal::remove(&entry.join(DIR)))
     }
 
@@ -142,7 +147,7 @@ impl StateStore {
     /// # Errors
     /// The home may still contain unsaved files.
     pub(in crate::runner) fn release(&self, home: &Path) -> io::Result<()> {
-        let _lock = self.lock();
+        let lock = self.lock();
         self.set_aside(home)?;
         let Ok(entry) = fs::read_to_string(home.join(CLAIM)).map(|name| self.replicas.join(name)) else {
             return Ok(());
@@ -155,7 +160,10 @@ impl StateStore {
             close(&entry)?;
             fs::remove_file(entry.join(OWNER))
         } else {
-            fs::rename(&entry, home.join("released"))
+            fs::rename(&entry, home.join("released"))?;
+            drop(lock);
+            // A power cut must not undo the move once the deletion has begun.
+            sync_dir(&self.replicas)
         }
     }
 
