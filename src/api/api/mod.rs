@@ -6,15 +6,28 @@
 //! A request passes through TLS and the connection limits, routing, authorization and parsing, and then a write or a read. It
 //! ends in a response or a `Problem`. TLS and the HTTP server itself belong to `http`.
 
-/// Adds handlers to [`Routes`], each at the method and path of its own `#[utoipa::path]`. One by one: together they
-/// would all be at every one of their paths.
+/// Boxes the future of a handler, which takes `State<App>` and `Request`.
+///
+/// axum's own `Handler` impl allocates the same box, but its bounds make the compiler prove many times that the future is `Send`.
+macro_rules! erased {
+    ($handler:ident) => {
+        crate::api::request::serving::ErasedHandler(|request, app| {
+            Box::pin(async move {
+                axum::response::IntoResponse::into_response(
+                    $handler(axum::extract::State(app), request).await,
+                )
+            })
+        })
+    };
+}
+
+/// Adds handlers to [`Routes`], each at the method and path of its own `#[utoipa::path]`. They are added one by one, because
+/// `utoipa_axum` routes a group of handlers at all paths of the group.
 macro_rules! routes {
     ($routes:ident: $($handler:ident),+) => {
         $routes$(.routes({
             // `utoipa_axum` finds the description by the handler's name.
-            let $handler = crate::api::request::serving::ErasedHandler(|request, app| {
-                axum::handler::Handler::call($handler, request, app)
-            });
+            let $handler = erased!($handler);
             utoipa_axum::routes!($handler)
         }))+
     };

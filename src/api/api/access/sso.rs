@@ -196,7 +196,7 @@ async fn write(app: &App, origin: Origin, name: &Name, command: SsoCommand) -> R
 #[utoipa::path(get, path = "/api/v1/sso/providers", tag = "sso",
     operation_id = "sso.providers", security(()),
     responses((status = 200, body = SsoProviders)))]
-async fn providers(State(app): State<App>) -> Response {
+async fn providers(State(app): State<App>, _: Request) -> Response {
     // Another manager may just have added a rule. Without a quorum the local rules have to do, and the sign-in reports the problem.
     let _ = app.confirm().up_to_date(app.consensus()).await;
     let state = app.consensus().state();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     body::Body,
-    extract::State,
+    extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     response::Response,
 };
@@ -34,7 +34,7 @@ fn text(status: StatusCode, kind: &'static str, body: impl Into<Body>) -> Respon
 #[utoipa::path(get, path = "/livez", tag = "ops",
     operation_id = "ops.livez", security(()),
     responses((status = 200, description = "The manager is running")))]
-pub(super) async fn livez() -> Response {
+pub(super) async fn livez(_: State<App>, _: Request) -> Response {
     text(StatusCode::OK, "text/plain", "alive\n")
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn livez() -> Response {
         (status = 200, description = "The manager is ready"),
         (status = 503, description = "The manager is not ready; the body gives the reason"),
     ))]
-pub(super) async fn readyz(State(app): State<App>) -> Response {
+pub(super) async fn readyz(State(app): State<App>, _: Request) -> Response {
     let why = if app.consensus().status().leader.is_none() {
         Some("no leader is known".to_owned())
     } else {
@@ -74,7 +74,7 @@ pub(super) async fn readyz(State(app): State<App>) -> Response {
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]
-pub(in crate::api) async fn metrics(State(app): State<App>) -> Response {
+pub(in crate::api) async fn metrics(State(app): State<App>, _: Request) -> Response {
     text(StatusCode::OK, "text/plain; version=0.0.4", app.render_metrics())
 }
 
@@ -82,7 +82,7 @@ pub(in crate::api) async fn metrics(State(app): State<App>) -> Response {
 #[utoipa::path(get, path = "/api/v1/openapi.json", tag = "ops",
     operation_id = "ops.openapi", security(()),
     responses((status = 200, description = "OpenAPI 3.1", content_type = "application/json")))]
-pub(in crate::api) async fn openapi(State(app): State<App>) -> Response {
+pub(in crate::api) async fn openapi(State(app): State<App>, _: Request) -> Response {
     text(StatusCode::OK, "application/json", app.openapi())
 }
 
@@ -92,7 +92,7 @@ pub(in crate::api) async fn openapi(State(app): State<App>) -> Response {
 #[utoipa::path(get, path = "/", tag = "ops",
     operation_id = "ops.home", security(()),
     responses((status = 200, description = "A page with links", content_type = "text/html")))]
-pub(super) async fn home() -> Response {
+pub(super) async fn home(_: State<App>, _: Request) -> Response {
     page(include_str!("home.html"))
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn home() -> Response {
 #[utoipa::path(get, path = "/docs", tag = "ops",
     operation_id = "ops.docs", security(()),
     responses((status = 200, description = "A page to try the API", content_type = "text/html")))]
-pub(super) async fn docs() -> Response {
+pub(super) async fn docs(_: State<App>, _: Request) -> Response {
     page(include_str!("docs.html"))
 }
 

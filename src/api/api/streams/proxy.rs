@@ -50,7 +50,8 @@ const REMEMBERED: usize = 4096;
 
 pub(in crate::api) fn routes(routes: Routes) -> Routes {
     let mut routes = routes!(routes: port_forward);
-    // A description knows neither "any method" nor "the rest of the path", so these are described and routed apart.
+    let (to_agent, to_container) = (erased!(to_agent), erased!(to_container));
+    // OpenAPI has no wildcard for methods or paths, so these are described and routed separately.
     let described: [utoipa_axum::router::UtoipaMethodRouter<App>; 2] =
         [utoipa_axum::routes!(to_agent), utoipa_axum::routes!(to_container)];
     for (_, paths, _) in described {
