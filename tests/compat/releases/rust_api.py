@@ -5,6 +5,7 @@ as `lint: message`. The path of a trait impl is `Type::<impl Trait for Type>`. `
 findings. Any other finding fails the step, and so does an exception that is no longer needed.
 """
 
+import gc
 import re
 import subprocess
 from collections.abc import Sequence
@@ -77,6 +78,8 @@ def check_release(release: str, current: Path) -> list[str]:
 
 
 def run(releases: Sequence[str]) -> None:
+    # The documents have millions of objects and no cycles, so frequent collections only cost time.
+    gc.set_threshold(1_000_000)
     current = builds.current_rustdoc()
     problems = [problem for release in releases for problem in check_release(release, current)]
     advice = "the public Rust API differs from a release; restore each item, or keep its old name as a #[deprecated] alias"

@@ -107,7 +107,27 @@ class Workspace:
                     owner[key].append(item["id"])
 
 
+def load(rustdoc: Path) -> Item:
+    """Reads a document without the blanket impls of other libraries' traits, such as `impl<T> Any for T`.
+
+    Rustdoc repeats them for every type, so they are most of the document. They follow from the impls that the checks compare.
+    """
+    document: Item = json.loads(rustdoc.read_text())
+
+    def is_needed(item: Item) -> bool:
+        block = item["inner"].get("impl")
+        trait = block and block["blanket_impl"] and document["paths"].get(str(block["trait"]["id"]))
+        return not trait or trait["path"][0].startswith("quorate")
+
+    index = document["index"] = {key: item for key, item in document["index"].items() if is_needed(item)}
+    for item in index.values():
+        for kind, key in (("struct", "impls"), ("enum", "impls"), ("union", "impls"), ("trait", "implementations")):
+            if owner := item["inner"].get(kind):
+                owner[key] = [one for one in owner[key] if str(one) in index]
+    return document
+
+
 def merge(rustdocs: Sequence[Path], output: Path) -> None:
     """Writes the merged document. Each file is named after its crate, and the first crate re-exports the others."""
-    workspace = Workspace({rustdoc.stem: json.loads(rustdoc.read_text()) for rustdoc in rustdocs})
+    workspace = Workspace({rustdoc.stem: load(rustdoc) for rustdoc in rustdocs})
     output.write_text(json.dumps(workspace.merged()))
