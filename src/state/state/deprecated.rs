@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
 use super::State;
 use crate::{
     command::{Command, Outcome, Rejection},
@@ -52,5 +54,40 @@ impl State {
     #[deprecated(note = "use `resolve_caller`")]
     pub fn correspondent(&self, party: &HubCaller) -> Result<super::ResolvedCaller, HubError> {
         self.resolve_caller(party)
+    }
+}
+
+/// Serializes the bytes of [`State::write_to`], which new code should call directly.
+impl Serialize for State {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut snapshot = Vec::new();
+        self.write_to(&mut snapshot).map_err(ser::Error::custom)?;
+        snapshot.serialize(serializer)
+    }
+}
+
+/// Passes the serialized bytes to [`State::read_from`], which new code should call directly.
+impl<'de> Deserialize<'de> for State {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::read_from(Vec::<u8>::deserialize(deserializer)?.as_slice()).map_err(de::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::fixture::StateFixture;
+
+    #[test]
+    fn a_state_survives_a_round_trip_through_serde() {
+        let state = StateFixture::with_containers(2).state;
+        let json = serde_json::to_string(&state).unwrap();
+        let copy: State = serde_json::from_str(&json).unwrap();
+        assert_eq!(
+            (copy.revision(), copy.containers(None).count()),
+            (state.revision(), 2)
+        );
+        assert_eq!(serde_json::to_string(&copy).unwrap(), json);
+        assert!(serde_json::from_str::<State>("[1, 2, 3]").is_err());
     }
 }
