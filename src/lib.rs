@@ -106,6 +106,7 @@ pub use quorate_consensus::{consensus, peers};
 pub use quorate_control::control;
 pub use quorate_engine::engine;
 pub use quorate_http::http;
+use quorate_manager::saves;
 pub use quorate_manager::{acme, backups, blobs, cache, gateway, hub, legacy, oidc, session};
 pub use quorate_model::{command, failpoints, injected_bugs, model};
 pub use quorate_runner::runner;

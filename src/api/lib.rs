@@ -11,7 +11,7 @@ use quorate_client::{api_types, views};
 use quorate_consensus::{consensus, peers};
 use quorate_engine::engine;
 use quorate_http::http;
-use quorate_manager::{backups, blobs, cache, gateway, hub, oidc, session};
+use quorate_manager::{backups, blobs, cache, gateway, hub, oidc, saves, session};
 use quorate_model::{command, model};
 use quorate_runtime::{config, otlp, task, telemetry, wire};
 use quorate_security::{admission, probe, security};

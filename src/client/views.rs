@@ -100,6 +100,7 @@ impl ReplicaView {
             reason: status.reason.to_string(),
             restarts: status.restarts(),
             exit_code: status.exit_code,
+            went_back: state.went_back(status.id),
         }
     }
 }

@@ -6,10 +6,11 @@
 //! |---|---|---|
 //! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | |
 //! | `blobs` | replicated file storage for data that is too large for the log | |
+//! | `saves` | batches, folds and exports the saves of state directories | `blobs` |
 //! | `backups` | streams the cluster's data, and makes backups on a schedule | `blobs` |
 //! | `hub` | the message broker: sends, receives and relays messages; the only user of async-nats | `blobs` |
 //! | `cache` | the read cache in Redis; the only user of redis | |
-//! | `session` | the manager's side of runner connections | `blobs` `hub` |
+//! | `session` | the manager's side of runner connections | `blobs` `saves` `hub` |
 //! | `oidc` | verifies JWTs with their issuers' keys; the only user of jsonwebtoken | |
 //! | `gateway` | the listener through which outside callers reach exposed agents | `hub` `session` `oidc` |
 //! | `acme` | orders and renews the gateway's certificates; the only user of instant-acme | |
@@ -29,9 +30,11 @@ pub mod hub;
 pub mod legacy;
 pub mod oidc;
 mod problems;
+#[doc(hidden)]
+pub mod saves;
 pub mod session;
 
-use quorate_archive::backup_store;
+use quorate_archive::{backup_store, save_format};
 use quorate_consensus::{consensus, peers};
 use quorate_control::control;
 use quorate_http::http;

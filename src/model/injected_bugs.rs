@@ -74,6 +74,18 @@ bugs! {
     BlobNotSynced "blob-not-synced":
         "a blob counts as stored while its bytes are in the system's buffers only: a power cut damages it",
         shown by "checkpoints" under "power cut of all";
+    NoSecondDrain "no-second-drain":
+        "a save ignores the writes that happened while it read the files: it mixes two states of the directory",
+        shown by "files" under "the death of a machine";
+    MappingMissed "mapping-missed":
+        "a save ignores shared mappings: it lacks what a program wrote through them",
+        shown by "a program with a writable mapping" under "the death of a machine";
+    StaleDeltaAccepted "stale-delta-accepted":
+        "a save of an earlier epoch is accepted: it changes the files under the replica's next process",
+        shown by "files" under "a paused manager, and the death of a machine";
+    SegmentCollectedEarly "segment-collected-early":
+        "a fold also releases the deltas that came after it: the latest save loses their blobs",
+        shown by "files" under "the death of a machine";
     StaleCheckpointAccepted "stale-checkpoint-accepted":
         "a process that is not the replica any more writes its checkpoint",
         shown by "moves" under "partition of a runner";

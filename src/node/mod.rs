@@ -193,6 +193,8 @@ pub(crate) async fn run_until_drained(
             .clone()
             .run_until_cancelled_owned(base.blobs.clone().tend()),
     );
+    let folding = crate::saves::fold_forever(base.consensus.clone(), base.blobs.clone());
+    tasks.spawn_boxed(shutdown.clone().run_until_cancelled_owned(folding));
     let scrub = base.blobs.clone().scrub(base.config.blobs.scrub_rate.0);
     tasks.spawn_boxed(shutdown.clone().run_until_cancelled_owned(scrub));
     // Until the very end: calls under way wait for its answers.

@@ -9,7 +9,7 @@ extern crate quorate_model;
 
 pub mod runner;
 
-use quorate_archive::archive;
+use quorate_archive::{archive, save_format};
 use quorate_http::http;
 use quorate_model::model;
 use quorate_runtime::{backoff, config, dns, machine, otlp, rate_limit, task, wire};

@@ -1,6 +1,6 @@
 //! `/api/v1/agents/{name}/checkpoints`: list, read, put, delete. Their bytes are the agent's own, so viewers see only the list.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Request, State},
@@ -10,26 +10,33 @@ use axum::{
 
 use super::{
     App, Routes,
-    openapi::parameters::{Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged},
+    openapi::parameters::{
+        Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged, WithDigests,
+    },
     request::{
         context::{self, Origin, RequestContext},
-        freshness::LIST,
         resource::{self, Named},
     },
 };
 use crate::{
     api_types::{Changed, CheckpointView, ConfigBytes, List, Received},
     blobs::Uploader,
-    command::{CheckpointCommand, Command, Outcome, Precondition, Stored},
+    command::{CheckpointCommand, Command, Outcome, Stored},
     http::{
         Code, Problem, body,
         params::{Paging, Params, refused},
         precondition::{self, etag},
     },
-    model::{Agent, AgentId, Blob, Checkpoint, Name, ReplicaId, Revision, digest::Digest},
+    model::{
+        Agent, AgentId, Blob, Checkpoint, MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, ReplicaId, Revision,
+        digest::Digest, save::MAX_SAVE_ARCHIVE_BYTES,
+    },
     security::Action,
     state,
 };
+
+/// How long a list waits for digests. Released clients try another manager after 5 s.
+const DIGESTS_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
@@ -37,18 +44,26 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 /// List an agent's checkpoints
 ///
-/// Covers all replicas, oldest first.
+/// Covers all replicas, oldest first. To list the `sha256` of a state directory, the manager has to read all of its files. It spends
+/// up to 4 s on that, newest first, and leaves the others empty; a repeated request continues.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.list",
-    params(("name" = Name, Path, description = "name or id"), Fresh, Paged),
+    params(("name" = Name, Path, description = "name or id"), Fresh, Paged, WithDigests),
     responses((status = 200, body = List<CheckpointView>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
-    let (name, params): (Name, _) = (call.name_in(Agent::AT)?, call.params(LIST)?);
+    let (name, params): (Name, _) = (
+        call.name_in(Agent::AT)?,
+        call.params(&["consistency", "min_revision", "limit", "continue", "digests"])?,
+    );
     let paging = Paging::of(&params)?;
     let (after, view) = (paging.after::<Revision>()?, app.view(&params).await?);
-    let mut all = all_of(&view.state, resource::named::<Agent>(&view, &name)?.id);
+    let agent = resource::named::<Agent>(&view, &name)?.id;
+    let mut all = all_of(&view.state, agent);
     all.retain(|one| Some(one.version) > after);
+    let computes = params.parse("digests", "`true` or `false`")?.unwrap_or(true);
+    let page = all.len().min(paging.limit);
+    add_digests(&app, &view.state, agent, &mut all[..page], computes).await;
     Ok(view.list(
         &paging,
         all.iter(),
@@ -56,6 +71,45 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
         |one| one.version.to_string(),
         Clone::clone,
     ))
+}
+
+/// Fills in the SHA-256 of incremental saves, where it is known or can be computed in time.
+async fn add_digests(
+    app: &App,
+    state: &state::State,
+    agent: AgentId,
+    page: &mut [Arc<CheckpointView>],
+    computes: bool,
+) {
+    let deadline = tokio::time::Instant::now() + DIGESTS_WITHIN;
+    for one in page.iter_mut().rev() {
+        if !one.sha256.is_empty() {
+            continue;
+        }
+        let (save, downloads) = (
+            (
+                ReplicaId {
+                    agent,
+                    ordinal: one.replica,
+                },
+                one.version,
+            ),
+            &app.0.downloads,
+        );
+        // No release has had a larger archive, so no program relies on its digest.
+        let is_wanted =
+            computes && one.bytes <= 2 * MAX_STATE_DIR_BYTES && tokio::time::Instant::now() < deadline;
+        if is_wanted
+            && downloads.cached_digest(save).is_none()
+            && let Some(segments) = state.save_segments(save.0, save.1)
+        {
+            let _ = tokio::time::timeout_at(deadline, downloads.compute_digest(app.blobs(), save, segments))
+                .await;
+        }
+        if let Some(digest) = downloads.cached_digest(save) {
+            Arc::make_mut(one).sha256 = digest.to_string();
+        }
+    }
 }
 
 fn all_of(state: &state::State, agent: AgentId) -> Vec<Arc<CheckpointView>> {
@@ -112,24 +166,34 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
         params.parse("offset", "a number")?.unwrap_or(0),
         app.view(&params).await?,
     );
-    let found = find(&view.state, resource::named::<Agent>(&view, &name)?.id, version);
+    let (state, agent) = (&view.state, resource::named::<Agent>(&view, &name)?.id);
     let absent = || {
         Problem::new(
             Code::NotFound,
             format!("agent `{name}` has no checkpoint {version}"),
         )
     };
-    let (replica, checkpoint) = found.ok_or_else(absent)?;
-    let blob = checkpoint.blob;
-    let left = blob.bytes.checked_sub(offset);
-    let left = left.ok_or_else(|| {
+    let segments = state
+        .checkpoints_of(agent)
+        .find_map(|(replica, _)| state.save_segments(replica, version));
+    let (size, content) = match segments {
+        Some(segments) => app.0.downloads.archive(app.blobs(), segments, offset).await?,
+        None => {
+            let (replica, checkpoint) = find(state, agent, version).ok_or_else(absent)?;
+            (
+                checkpoint.blob.bytes,
+                app.blobs()
+                    .read_parts(state.parts_of(replica, &checkpoint), offset)
+                    .await?,
+            )
+        }
+    };
+    let beyond = || {
         refused(format!(
-            "`offset` is beyond the end of the checkpoint, which has {} bytes",
-            blob.bytes
+            "`offset` is beyond the end of the checkpoint, which has {size} bytes"
         ))
-    })?;
-    let parts = view.state.parts_of(replica, &checkpoint);
-    let mut response = body::of_stream(app.blobs().read_parts(parts, offset).await?, left);
+    };
+    let mut response = body::of_stream(content, size.checked_sub(offset).ok_or_else(beyond)?);
     response.headers_mut().insert(header::ETAG, etag(version));
     view.stamp(&mut response);
     Ok(response)
@@ -140,7 +204,7 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
 /// Sets the latest checkpoint of a replica that has no placement. Send data that exceeds the request size limit in parts, all
 /// to the same manager and each with the `sha256` and `size` of the whole checkpoint. The response to a part gives the offset
 /// of the next one; a part with any other offset is ignored. To resume an interrupted upload, send an empty part to learn the
-/// offset.
+/// offset. A checkpoint may have 64 MiB. For a state directory, send a tar archive with up to 10 GiB of files.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.put",
     params(("name" = Name, Path, description = "name or id"), OfReplica, InParts, Expecting, OnlyCreate, Keyed),
@@ -166,11 +230,18 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     );
     let part = call.bytes(usize::MAX).await?;
     let (origin, view) = (call.origin(&part)?, app.view(&params).await?);
+    let agent = resource::named::<Agent>(&view, &name)?;
     let replica = ReplicaId {
-        agent: resource::named::<Agent>(&view, &name)?.id,
+        agent: agent.id,
         ordinal: ordinal.unwrap_or(1),
     };
-    let (blob, offset) = whole_of(&params, &part)?;
+    let (blob, offset) = whole_of(&params, &part, agent.spec.has_state_dir())?;
+    let put = |stored| CheckpointCommand::Put {
+        replica,
+        writer: None,
+        stored,
+        condition: condition.clone(),
+    };
     let (state, blobs) = (view.state, app.blobs());
     if origin
         .key
@@ -182,12 +253,11 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
             &app,
             origin,
             replica,
-            Stored {
+            put(Stored {
                 blob,
                 as_of: 0,
                 quota: 0,
-            },
-            condition,
+            }),
         )
         .await;
     }
@@ -200,25 +270,53 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     state.replica(replica).ok_or_else(absent)?;
     state.may_save(replica, None)?;
     condition.check(state.checkpoint(replica).map(|latest| latest.version))?;
-    state.room_for_checkpoint(replica, blob, blobs.quota())?;
+    let is_chunked = blob.bytes > MAX_BLOB_BYTES;
+    match is_chunked {
+        true => state.room_for_blobs(blob.bytes.saturating_sub(offset), blobs.quota())?,
+        false => state.room_for_checkpoint(replica, blob, blobs.quota())?,
+    }
     super::bundles::require_disk_space(&app, blob.bytes.saturating_sub(offset)).await?;
-    let mut upload = blobs.upload(Uploader::Operator(replica), blob).await?;
-    if offset == upload.received() {
-        upload.write(part).await?;
-    }
-    if upload.left() > 0 {
-        let (received, max_part) = (upload.received(), app.limits().body);
-        return Ok(context::json(
-            StatusCode::ACCEPTED,
-            state.revision(),
-            &Received { received, max_part },
-        ));
-    }
-    commit(&app, origin, replica, blobs.store(upload).await?, condition).await
+    let received = if is_chunked {
+        let mut upload = app.0.uploads.resume((replica, blob)).await;
+        if offset == upload.received() {
+            Box::pin(upload.append(app.consensus(), blobs, &origin.by, &part)).await?;
+        }
+        if upload.received() == blob.bytes {
+            let chunks = upload.finish()?;
+            return commit(
+                &app,
+                origin,
+                replica,
+                CheckpointCommand::PutArchive {
+                    replica,
+                    blob,
+                    chunks,
+                    condition,
+                },
+            )
+            .await;
+        }
+        upload.received()
+    } else {
+        let mut upload = blobs.upload(Uploader::Operator(replica), blob).await?;
+        if offset == upload.received() {
+            upload.write(part).await?;
+        }
+        if upload.left() == 0 {
+            return commit(&app, origin, replica, put(blobs.store(upload).await?)).await;
+        }
+        upload.received()
+    };
+    let max_part = app.limits().body;
+    Ok(context::json(
+        StatusCode::ACCEPTED,
+        state.revision(),
+        &Received { received, max_part },
+    ))
 }
 
 /// The blob that a part is of, and where in it that begins.
-fn whole_of(params: &Params, part: &[u8]) -> Result<(Blob, u64), Problem> {
+fn whole_of(params: &Params, part: &[u8], is_directory: bool) -> Result<(Blob, u64), Problem> {
     let id = params.parse("sha256", "64 characters of 0-9 and a-f")?;
     let (size, offset) = (
         params.parse("size", "a number")?,
@@ -238,7 +336,16 @@ fn whole_of(params: &Params, part: &[u8]) -> Result<(Blob, u64), Problem> {
     } else {
         Code::TooLarge
     };
-    Blob::check_size(blob.bytes).map_err(|why| Problem::new(code, why))?;
+    let checked = match blob.bytes {
+        bytes if !is_directory || bytes <= MAX_BLOB_BYTES => Blob::check_size(bytes),
+        // Earlier command lines cut a larger file to this size, and rely on its rejection.
+        bytes if bytes == MAX_BLOB_BYTES + 1 => {
+            Err("an archive of more than 64 MiB needs a client of version 0.4 or later")
+        }
+        ..=MAX_SAVE_ARCHIVE_BYTES => Ok(()),
+        _ => Err("a state directory may have at most 10 GiB of files: remove some from the archive"),
+    };
+    checked.map_err(|why| Problem::new(code, why))?;
     Ok((blob, offset.unwrap_or(0)))
 }
 
@@ -246,15 +353,8 @@ async fn commit(
     app: &App,
     origin: Origin,
     replica: ReplicaId,
-    stored: Stored,
-    condition: Precondition,
+    put: CheckpointCommand,
 ) -> Result<Response, Problem> {
-    let put = CheckpointCommand::Put {
-        replica,
-        writer: None,
-        stored,
-        condition,
-    };
     let accepted = app.write(origin, Command::Checkpoint(put), |_| None).await?;
     match &accepted.outcome {
         Outcome::CheckpointSaved(saved) => {

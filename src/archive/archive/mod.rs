@@ -26,10 +26,15 @@ pub use self::{
     pack::{Attributes, Packer, compress},
     unpack::{Kind, unpack},
 };
-use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, digest::Digest};
+use crate::model::{
+    Blob, MAX_ARCHIVE_ENTRIES,
+    digest::Digest,
+    save::{MAX_SAVE_ENTRIES, MAX_SAVE_NAMES_BYTES},
+};
 
 /// The longest path or link target, in bytes.
-const MAX_PATH_BYTES: usize = 1024;
+#[doc(hidden)]
+pub const MAX_PATH_BYTES: usize = 1024;
 
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
 const MAX_NAMES_BYTES: usize = 32 << 20;
@@ -165,6 +170,8 @@ impl Read for GrowingFile {
 #[derive(Debug)]
 struct Budget {
     max_bytes: u64,
+    /// Whether the higher limits of a save apply to the entries.
+    is_save: bool,
     bytes: u64,
     entries: usize,
     names: usize,
@@ -174,6 +181,7 @@ impl Budget {
     fn new(max_bytes: u64) -> Self {
         Self {
             max_bytes,
+            is_save: false,
             bytes: 0,
             entries: 0,
             names: 0,
@@ -191,7 +199,14 @@ impl Budget {
         self.entries += 1;
         self.names += lengths[0] + lengths[1];
         self.bytes = self.bytes.saturating_add(bytes);
-        if self.entries > MAX_ARCHIVE_ENTRIES || self.names > MAX_NAMES_BYTES {
+        if self.is_save {
+            if self.entries > MAX_SAVE_ENTRIES || self.names > MAX_SAVE_NAMES_BYTES {
+                return Err(ArchiveError::entry(
+                    path,
+                    "is beyond the limit of a million entries, or of 128 MiB for their paths",
+                ));
+            }
+        } else if self.entries > MAX_ARCHIVE_ENTRIES || self.names > MAX_NAMES_BYTES {
             return Err(ArchiveError::TooManyEntries);
         }
         if self.bytes > self.max_bytes {

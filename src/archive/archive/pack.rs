@@ -27,7 +27,7 @@ impl Attributes {
         }
     }
 
-    fn header(self, kind: EntryType, bytes: u64) -> Header {
+    pub(crate) fn header(self, kind: EntryType, bytes: u64) -> Header {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
         header.set_size(bytes);

@@ -6,8 +6,8 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     fs::{self, DirBuilder, File, Permissions},
-    io::{self, BufRead, BufReader, BufWriter, Read},
-    os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink},
+    io::{self, BufRead, BufReader, Read},
+    os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt, lchown, symlink},
     path::{Component, Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
 };
@@ -15,7 +15,7 @@ use std::{
 use tar::{Archive, Entry, EntryType};
 
 use super::{ArchiveError, BUFFER_BYTES, Budget, link_stays_inside};
-use crate::model::{MAX_BUNDLE_BYTES, MAX_STATE_DIR_BYTES};
+use crate::model::{MAX_BUNDLE_BYTES, save::MAX_SAVE_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
 const MAX_HEADER_BYTES: u64 = 64 << 10;
@@ -92,6 +92,21 @@ fn inside(path: &Path) -> Result<PathBuf, ArchiveError> {
     }
 }
 
+/// Copies about `size` bytes into an empty file, and returns their number. Long runs of zeros become holes.
+fn copy_sparsely(size: u64, from: &mut impl Read, to: &File) -> io::Result<u64> {
+    let (mut part, mut copied) = (Vec::with_capacity(size.min(BUFFER_BYTES) as usize), 0);
+    while let read @ 1.. = from.take(BUFFER_BYTES).read_to_end(&mut part)? as u64 {
+        if read == BUFFER_BYTES && part.chunks(4096).all(|page| page == [0; 4096]) {
+            to.set_len(copied + read)?;
+        } else {
+            to.write_all_at(&part, copied)?;
+        }
+        copied += read;
+        part.clear();
+    }
+    Ok(copied)
+}
+
 /// The directory that is being filled.
 struct Target<'a> {
     root: &'a Path,
@@ -109,10 +124,13 @@ impl<'a> Target<'a> {
         Ok(Self {
             root,
             kind,
-            budget: Budget::new(match kind {
-                Kind::Bundle => MAX_BUNDLE_BYTES,
-                Kind::StateDirectory { .. } => MAX_STATE_DIR_BYTES,
-            }),
+            budget: match kind {
+                Kind::Bundle => Budget::new(MAX_BUNDLE_BYTES),
+                Kind::StateDirectory { .. } => Budget {
+                    is_save: true,
+                    ..Budget::new(MAX_SAVE_BYTES)
+                },
+            },
             directories: [(PathBuf::new(), 0o700)].into(),
             links: Vec::new(),
         })
@@ -183,9 +201,7 @@ impl<'a> Target<'a> {
         entry: &mut Entry<'_, impl Read>,
     ) -> Result<(), ArchiveError> {
         let file = File::create_new(self.root.join(path)).map_err(ArchiveError::io(path))?;
-        let mut out = BufWriter::with_capacity(entry.size().min(BUFFER_BYTES) as usize, file);
-        let copied = io::copy(entry, &mut out).map_err(ArchiveError::io(path))?;
-        let file = out.into_inner().map_err(ArchiveError::io(path))?;
+        let copied = copy_sparsely(entry.size(), entry, &file).map_err(ArchiveError::io(path))?;
         if copied != entry.size() {
             return Err(ArchiveError::entry(path, "is truncated"));
         }

@@ -43,7 +43,7 @@ pub(crate) fn check_one_stdin<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> R
     Ok(())
 }
 
-fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+pub(crate) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     if path == Path::new("-") {
         Ok(Box::new(io::stdin()))
     } else {
@@ -51,7 +51,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     }
 }
 
-fn unreadable(path: &Path, why: &str) -> CliError {
+pub(crate) fn unreadable(path: &Path, why: &str) -> CliError {
     CliError::usage(
         format!("cannot read {}: {why}", called(path)),
         "check the path and its permissions; use `-` for standard input",

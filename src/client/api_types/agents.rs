@@ -132,6 +132,9 @@ pub struct ReplicaView {
     pub restarts: u32,
     /// The exit code of a process that has exited and will not be restarted; 128 plus the signal number if a signal killed it.
     pub exit_code: Option<u8>,
+    /// The replica's last start from a save that may lack writes to its state directory. Absent if there has been none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub went_back: Option<crate::model::WentBack>,
 }
 
 /// Where an agent is placed, as the cache has it.

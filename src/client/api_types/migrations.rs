@@ -18,7 +18,8 @@ pub struct CheckpointView {
     pub version: Revision,
     /// The size, in bytes.
     pub bytes: u64,
-    /// The SHA-256 of the data, as 64 hexadecimal digits.
+    /// The SHA-256 of the data, as 64 hexadecimal digits. Empty for a state directory if the manager has not computed it, which it
+    /// never does above 2 GiB.
     pub sha256: String,
     /// The epoch under which the checkpoint was written; null if an operator uploaded or restored it.
     #[schema(value_type = Option<u64>)]
@@ -40,7 +41,11 @@ impl CheckpointView {
             replica,
             version: checkpoint.version,
             bytes: checkpoint.blob.bytes,
-            sha256: checkpoint.blob.id.to_string(),
+            sha256: if checkpoint.incremental {
+                String::new()
+            } else {
+                checkpoint.blob.id.to_string()
+            },
             epoch: Some(checkpoint.epoch).filter(|epoch| *epoch != 0),
             saved_at: checkpoint.at,
             generation: None,

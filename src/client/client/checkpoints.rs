@@ -66,6 +66,25 @@ impl Client {
         self.json(page.on(Outgoing::read(path(agent)))).await
     }
 
+    /// As [`Self::checkpoints`], but the manager does not read state directories to compute their `sha256`.
+    #[doc(hidden)]
+    pub async fn checkpoints_without_digests(
+        &self,
+        agent: &str,
+        page: &Page,
+    ) -> Result<List<CheckpointView>, ClientError> {
+        match self
+            .json(page.on(Outgoing::read(path(agent)).query("digests", Some(false))))
+            .await
+        {
+            // A manager before version 0.4 does not know the parameter.
+            Err(ClientError::Refused(problem)) if problem.status == 400 => {
+                self.checkpoints(agent, page).await
+            }
+            listed => listed,
+        }
+    }
+
     /// The bytes of a checkpoint, verified. `progress` hears how many have come.
     ///
     /// # Errors
@@ -114,7 +133,9 @@ impl Client {
                 stalls = 0;
             }
         }
-        if digest.finish().id.to_string() != which.sha256 {
+        // The manager verifies each block of a state directory, whose digest may not be listed.
+        let Blob { id, bytes } = digest.finish();
+        if bytes != which.bytes || !(which.sha256.is_empty() || id.to_string() == which.sha256) {
             let corrupt = "the downloaded checkpoint is corrupt or incomplete";
             return Err(ClientError::Answer(corrupt.into()).into());
         }
@@ -132,10 +153,27 @@ impl Client {
         condition: Condition,
         progress: impl Fn(u64),
     ) -> Result<CheckpointView, ClientError> {
-        let (blob, mut offset, mut size, mut stalls) = (blob_of(&bytes), 0, FIRST_PART, 0);
+        let read = |offset, size| Ok(bytes.slice(offset as usize..offset as usize + size));
+        self.upload_checkpoint((agent, replica), blob_of(&bytes), read, condition, progress)
+            .await
+    }
+
+    /// As [`Self::put_checkpoint`], for data that need not fit into memory. `read` returns the part with an offset and a size.
+    #[doc(hidden)]
+    pub async fn upload_checkpoint(
+        &self,
+        (agent, replica): (&str, u32),
+        blob: Blob,
+        read: impl Fn(u64, usize) -> std::io::Result<Bytes>,
+        condition: Condition,
+        progress: impl Fn(u64),
+    ) -> Result<CheckpointView, ClientError> {
+        let (mut offset, mut size, mut stalls) = (0, FIRST_PART, 0);
         while stalls < STALLS {
+            let part = read(offset, (blob.bytes - offset).min(size as u64) as usize);
             let request = Outgoing {
-                body: bytes.slice(offset..bytes.len().min(offset + size)),
+                body: part
+                    .map_err(|error| ClientError::Setup(format!("cannot read the checkpoint: {error}")))?,
                 within: time_for(blob.bytes),
                 ..Outgoing::write(Method::POST, path(agent))
             };
@@ -153,8 +191,8 @@ impl Client {
             }
             let Received { received, max_part } = decode(&answer.body).map_err(unread)?;
             // Another manager has answered, which has got less.
-            stalls += usize::from(received <= offset as u64);
-            (offset, size) = (received.min(blob.bytes) as usize, max_part.min(1 << 20));
+            stalls += usize::from(received <= offset);
+            (offset, size) = (received.min(blob.bytes), max_part.min(1 << 20));
             progress(received);
         }
         Err(ClientError::Unavailable(

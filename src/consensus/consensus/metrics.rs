@@ -16,6 +16,7 @@ use crate::{
         DISK_FREE, DISK_SIZE, HAS_QUORUM, HAS_ROOM, HUB_BYTES, HUB_DEAD_LETTERS, HUB_MESSAGES, HUB_WAITING,
         IS_LEADER, KEYS, KEYS_MEMORY, MANAGERS, MANAGERS_HEALTHY, MIGRATIONS, PROPOSAL_SECONDS, PROPOSALS,
         QUEUE_LENGTH, READ_ROUND_SECONDS, SLEEPING, STATE_BYTES, TERM, TIMER_FIRINGS, TIMERS, UNSAVED,
+        WENT_BACK, WENT_BACK_TO,
     },
 };
 
@@ -191,6 +192,10 @@ fn show_hub(state: &State) {
     let (keys, (commits, firings)) = (state.key_usage(), state.key_counts());
     gauge!(SLEEPING).set(state.sleeping_replicas() as f64);
     gauge!(UNSAVED).set(state.unsaved_replicas().len() as f64);
+    let went_back = || state.recently_went_back(std::time::SystemTime::now().into());
+    let oldest = went_back().filter_map(|(_, one)| one.saved_at).min();
+    gauge!(WENT_BACK).set(went_back().count() as f64);
+    gauge!(WENT_BACK_TO).set(oldest.unwrap_or_default().0 as f64 / 1000.0);
     gauge!(KEYS).set(keys.keys as f64);
     gauge!(STATE_BYTES).set(keys.bytes as f64);
     gauge!(KEYS_MEMORY).set(keys.memory as f64);

@@ -11,8 +11,8 @@
 //! Guarantees:
 //!
 //! - A blob is on a quorum of disks before an entry that references it is proposed, so it survives a power failure of all managers.
-//! - A blob's checksum is verified just before it is served, except to managers that are replicating a new blob. They verify
-//!   their own copies. A damaged file is deleted and fetched again.
+//! - A blob's checksum is verified just before it is served, except to managers that are replicating a new blob, and to readers of
+//!   saves. They verify what they get. A damaged file is deleted and fetched again.
 //! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
 //! - The replicated state decides when a blob is deleted; a clock alone never does.
 //! - An interrupted transfer resumes where it stopped, as long as the receiving process is still running. A blob is never
@@ -24,6 +24,7 @@ mod checksum;
 mod fetch;
 mod loss;
 mod parts;
+mod ranges;
 mod reconcile;
 mod removal;
 mod running_digest;
@@ -46,6 +47,7 @@ use std::{
 use bytes::Bytes;
 use tokio::{fs::File, sync::Semaphore};
 
+pub(crate) use self::ranges::Retained;
 use self::{
     checksum::Checksum,
     removal::RemovalChecks,
@@ -105,6 +107,7 @@ pub struct Blobs {
     /// The states whose blobs are being read: for a client's snapshot, and for a scheduled backup.
     spared: Mutex<[Weak<State>; 2]>,
     removal_checks: RemovalChecks,
+    readers: ranges::Readers,
     running_digests: RunningDigests,
 }
 
@@ -125,6 +128,7 @@ impl Blobs {
             stuck: AtomicBool::new(false),
             spared: Mutex::default(),
             removal_checks: RemovalChecks::default(),
+            readers: ranges::Readers::default(),
             running_digests: RunningDigests::default(),
         });
         blobs.answer_peers();

@@ -121,6 +121,7 @@ impl Blobs {
                 .map(std::sync::Weak::upgrade);
             for id in here.into_iter().filter(|id| !state.names_blob(*id)) {
                 let stays = started.is_none_or(|started| started >= state.collected())
+                    || self.readers.need(id)
                     || spared.iter().flatten().any(|spared| spared.names_blob(id));
                 found.garbage |= stays || !self.store.collect(id, state.collected(), GRACE)?;
             }

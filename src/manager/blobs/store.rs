@@ -253,7 +253,7 @@ impl Store {
     }
 
     /// Blocks.
-    fn file(&self, id: BlobId) -> io::Result<Option<File>> {
+    pub(super) fn file(&self, id: BlobId) -> io::Result<Option<File>> {
         let mut held = self.lock();
         let Some(one) = held.get_mut(&id) else {
             return Ok(None);

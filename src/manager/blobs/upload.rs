@@ -36,6 +36,8 @@ pub enum Uploader {
     Hub(BlobId),
     /// A client, with a part of a bundle.
     Bundle(BlobId),
+    /// This manager, with a part of a state directory.
+    Save(BlobId),
 }
 
 /// What has come of a blob.

@@ -81,6 +81,7 @@ use crate::{
     hub::Hub,
     model::{RunnerTelemetry, session::FromManager},
     peers::Peers,
+    saves::Batcher,
     security::Keyring,
     task::SpawnBoxed,
 };
@@ -130,6 +131,7 @@ struct Core {
     allowances: RunnerLimitsTable,
     samples: Arc<Samples>,
     blobs: Arc<Blobs>,
+    saves: Batcher,
     hub: Arc<Hub>,
     streams: Arc<Streams>,
     /// Connections for streams that there may be more.
@@ -177,6 +179,7 @@ impl SessionServer {
             telemetry,
         } = deps;
         let fan_in = FanIn::start(consensus.clone(), peers.clone(), count);
+        let (saves, batching) = Batcher::new(consensus.clone(), blobs.clone());
         let core = Arc::new(Core {
             managers: watch::Sender::new(addresses_in(&consensus.status())),
             consensus,
@@ -189,6 +192,7 @@ impl SessionServer {
             reports: ReportWindow::default(),
             complaints: Complaints::default(),
             allowances: RunnerLimitsTable::default(),
+            saves,
             samples,
             blobs,
             hub,
@@ -207,6 +211,7 @@ impl SessionServer {
             tasks.clone(),
         ));
         tasks.spawn_boxed(fan_out(core.clone()));
+        tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(batching));
         let maintaining = core.streams.tails().clone().maintain(core.consensus.clone());
         tasks.spawn_boxed(core.shutdown.clone().run_until_cancelled_owned(maintaining));
         let watching = core.streams.clone().watch_isolation();

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Precondition;
-use crate::model::{Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision};
+use crate::model::{
+    Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision, Timestamp,
+    save::{SaveLink, Segment},
+};
 
 /// A change of a replica's checkpoints.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -60,6 +63,75 @@ pub enum CheckpointCommand {
         /// The precondition on the latest checkpoint.
         condition: Precondition,
     },
+    /// A change of incremental saves.
+    #[doc(hidden)]
+    Save(SaveCommand),
+    /// Retains a chunk of an operator's archive, which is too large for one blob.
+    #[doc(hidden)]
+    StageArchive {
+        replica: ReplicaId,
+        chunk: Stored,
+        /// The first chunk replaces those of an abandoned upload.
+        is_first: bool,
+    },
+    /// As `PutDirectory`, for an operator.
+    #[doc(hidden)]
+    PutArchive {
+        replica: ReplicaId,
+        blob: Blob,
+        chunks: Vec<Blob>,
+        condition: Precondition,
+    },
+}
+
+/// A change of the incremental saves of state directories.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SaveCommand {
+    /// Records that a process may write to its directory, and reports it if the writes of the previous one are not there.
+    Open {
+        replica: ReplicaId,
+        writer: Writer,
+        restore: Option<u64>,
+    },
+    /// Adds saves of different agents. Each is accepted or skipped on its own.
+    Put {
+        /// The blob that their segments share. Any other segment must be staged.
+        batch: Option<Stored>,
+        saves: Vec<NewSave>,
+    },
+    /// Retains the new segments of a fold until it is complete.
+    StageFold {
+        replica: ReplicaId,
+        segments: Vec<Stored>,
+        is_first: bool,
+    },
+    /// Replaces the segments of the save with version `through` by equivalent ones, in every save that builds on it.
+    Fold {
+        replica: ReplicaId,
+        through: Revision,
+        segments: Vec<Blob>,
+        /// Those of the segments that are neither staged nor part of a save.
+        stored: Vec<Stored>,
+    },
+}
+
+/// One save in [`SaveCommand::Put`].
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NewSave {
+    pub replica: ReplicaId,
+    pub writer: Writer,
+    pub link: SaveLink,
+    /// When the directory had this content.
+    pub at: Timestamp,
+    pub segments: Vec<Segment>,
+}
+
+impl From<SaveCommand> for super::Command {
+    fn from(command: SaveCommand) -> Self {
+        Self::Checkpoint(CheckpointCommand::Save(command))
+    }
 }
 
 /// The process that writes a checkpoint.

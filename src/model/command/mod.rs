@@ -177,6 +177,11 @@ impl Command {
     /// at that: an older manager could not read it, or would lose a part of it.
     pub fn since(&self) -> u16 {
         match self {
+            Self::Checkpoint(
+                CheckpointCommand::Save(_)
+                | CheckpointCommand::StageArchive { .. }
+                | CheckpointCommand::PutArchive { .. },
+            ) => 4,
             Self::Cluster(
                 ClusterCommand::ChangeSettings { .. } | ClusterCommand::ResealSystemSecret { .. },
             ) => 3,

@@ -27,6 +27,8 @@ use utoipa::ToSchema;
 #[doc(hidden)]
 pub use self::access::role;
 pub use self::checkpoints::digest;
+#[doc(hidden)]
+pub use self::checkpoints::save;
 #[cfg(feature = "planted")]
 pub use self::cluster::next;
 pub use self::containers::session;
@@ -59,6 +61,7 @@ pub use bundles::*;
 pub use checkpoints::blob::*;
 pub use checkpoints::blob_owner::*;
 pub use checkpoints::checkpoint::*;
+pub use checkpoints::save::WentBack;
 pub use cluster::backups::*;
 pub use cluster::event::*;
 pub use cluster::manager::*;

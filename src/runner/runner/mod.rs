@@ -28,6 +28,7 @@ mod hub;
 mod isolation;
 mod liveness;
 mod process;
+mod saves;
 mod streams;
 
 use std::{

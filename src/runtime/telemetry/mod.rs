@@ -108,6 +108,11 @@ names! {
     gauge CHECKPOINT_BYTES = "quorate_checkpoint_bytes", Bytes, "Bytes used by checkpoints, bundles and large states of keys, counted against `blobs.quota`.";
     gauge LIMIT_USAGE = "quorate_limit_usage_ratio", Count, "The used fraction of each storage `limit`, for the agent or mailbox that is closest to it.";
     gauge UNSAVED = "quorate_unsaved_replicas", Count, "Replicas whose state directory cannot be saved.";
+    gauge WENT_BACK = "quorate_went_back_replicas", Count, "Replicas that started in the last hour from a save that may lack their last writes.";
+    gauge WENT_BACK_TO = "quorate_went_back_to_timestamp_seconds", Seconds, "Unix time of the oldest save that one of those replicas started from; 0 if there is none.";
+    histogram SAVE_LAG = "quorate_save_lag_seconds", Seconds, "Time from the oldest write in a save of a state directory to the save's commit.";
+    counter SAVE_BYTES = "quorate_save_bytes_total", Bytes, "Size of the incremental saves that runners committed through this manager.";
+    counter SAVE_MISSED = "quorate_save_missed_files_total", Count, "Changed files that only the periodic comparison of a state directory found.";
     gauge BLOBS_LOST = "quorate_blobs_lost", Count, "Checkpoints and message payloads of which no manager has an intact copy.";
     gauge BLOBS_MISSING = "quorate_blobs_missing", Count, "Checkpoints and message payloads that this manager has yet to fetch.";
     counter BLOBS_DAMAGED = "quorate_blobs_damaged_total", Count, "Blob files that this manager found damaged or deleted.";

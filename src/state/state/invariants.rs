@@ -78,9 +78,13 @@ impl State {
             self.checkpoints
                 .keys()
                 .chain(self.chunks.keys().map(|(replica, _)| replica))
+                .chain(self.directories.keys())
                 .all(|id| self.agents.contains_key(&id.agent)),
             &|| "a checkpoint has outlived its agent".into(),
         )?;
+        holds(self.saves_are_sound(), &|| {
+            "a save has no chain, or a chain no save".into()
+        })?;
         let has_checkpoint = |(id, version): (&crate::model::ReplicaId, &u64)| {
             self.checkpoints(*id).iter().any(|one| one.version == *version)
         };

@@ -33,7 +33,7 @@ use imbl::OrdMap;
 use self::{
     access::{audit::Audit, namespaces::Upload},
     agents::{emergency::Hold, placement::Placements},
-    checkpoints::restore_points::RestorePoint,
+    checkpoints::{going_back::DirectoryUse, restore_points::RestorePoint, saves::Saves},
     cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
     store::{
@@ -61,6 +61,8 @@ pub use self::access::audit::AuditRecord;
 pub use self::access::namespaces::reads::{Captured, Captures};
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;
+#[doc(hidden)]
+pub use self::checkpoints::folds::DueFold;
 #[doc(hidden)]
 pub use self::cluster::limits::{Limit, LimitUsage};
 pub use self::cluster::quota::{
@@ -176,6 +178,9 @@ pub struct State {
     tenants: OrdMap<ContainerId, Option<NamespaceName>>,
     /// The progress of scoped tokens' uploads of each bundle.
     uploads: OrdMap<BundleId, Arc<Upload>>,
+    /// The segments of the checkpoints that are incremental saves.
+    saves: OrdMap<ReplicaId, Arc<Saves>>,
+    directories: OrdMap<ReplicaId, DirectoryUse>,
     index: Index,
     written: Written,
 }
@@ -236,6 +241,8 @@ const PARTS: &[Part] = &[
     part!(issuer_keys, table "issuer-keys", Cluster),
     part!(tenants, table "tenants"),
     part!(uploads, table "uploads", Checkpoint),
+    part!(saves, table "saves", Checkpoint),
+    part!(directories, table "directories"),
 ];
 
 impl State {

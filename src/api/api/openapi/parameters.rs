@@ -89,6 +89,8 @@ parameters! {
     Tried = [query("dry_run", "preview the change without applying it; returns 200", bool::schema())];
     /// Of what is about one replica.
     OfReplica = [query("replica", "the replica number; defaults to 1", revision())];
+    /// Of a list of checkpoints.
+    WithDigests = [query("digests", "compute the `sha256` of state directories; defaults to true", bool::schema())];
     /// Of the bytes of a checkpoint that are read from somewhere on.
     FromOffset = [query("offset", "the number of bytes to skip; 400 if beyond the end", revision())];
     /// Of the bytes of a checkpoint that are sent in parts.

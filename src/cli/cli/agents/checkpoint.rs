@@ -4,8 +4,8 @@ use std::{
     env,
     fs::{self, File},
     io::{self, Read, Seek, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::PathBuf,
+    os::unix::fs::{FileExt, OpenOptionsExt},
+    path::{Path, PathBuf},
 };
 
 use clap::Subcommand;
@@ -20,8 +20,11 @@ use crate::{
         containers::container::condition,
         output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw},
     },
-    client::{Client, Page, types::CheckpointView},
-    model::{MAX_BLOB_BYTES, Revision, error_chain},
+    client::{
+        Client, ClientError, Page,
+        types::{CheckpointView, List},
+    },
+    model::{Blob, Revision, digest, error_chain, save::MAX_SAVE_ARCHIVE_BYTES},
     security::files::{self, Access},
     terminal::{input, progress},
 };
@@ -55,7 +58,7 @@ pub enum CheckpointCommand {
     Put {
         /// Agent name or ID
         name: String,
-        /// File with the checkpoint data, at most 64 MiB; `-` reads standard input
+        /// File with the checkpoint data, at most 64 MiB, or a tar archive of a state directory; `-` reads standard input
         file: PathBuf,
         /// Number of the replica that receives the checkpoint
         #[arg(long, default_value_t = 1)]
@@ -107,7 +110,7 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
     let (client, output) = (&context.client, &context.output);
     match verb {
         CheckpointCommand::Ls { name, listing } => {
-            let fetch = async |page: &Page| client.checkpoints(&name, page).await;
+            let fetch = async |page: &Page| list(context, &name, page).await;
             listing.show(output, Labelled::Not, fetch).await
         }
         CheckpointCommand::Get {
@@ -117,7 +120,7 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             out,
         } => {
             let all = all_pages(Page::default(), async |page: &Page| {
-                client.checkpoints(&name, page).await
+                list(context, &name, page).await
             })
             .await?;
             let wanted = |one: &&CheckpointView| {
@@ -155,12 +158,16 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             replica,
             if_version,
         } => {
-            // One byte more, so that what is too large is refused and not cut.
-            let read = input::bytes(&file, MAX_BLOB_BYTES + 1)?;
-            let bar = progress::of_bytes(read.len() as u64);
-            let put = client.put_checkpoint(
+            let (file, blob) = open_upload(&file)?;
+            let read = |offset, size| {
+                let mut part = vec![0; size];
+                file.read_exact_at(&mut part, offset).map(|()| part.into())
+            };
+            let bar = progress::of_bytes(blob.bytes);
+            let put = client.upload_checkpoint(
                 (&name, replica),
-                read.into(),
+                blob,
+                read,
                 condition(if_version),
                 move |bytes| bar.set_position(bytes),
             );
@@ -191,8 +198,38 @@ fn temporary_file_failed(error: io::Error) -> CliError {
     )
 }
 
-/// Downloads a checkpoint into a file without a name, so that nothing is written to the destination before it is verified.
-async fn download(client: &Client, agent: &str, which: &CheckpointView) -> Result<File, CliError> {
+/// Requests the digests only if the output shows them.
+async fn list(context: &Context, agent: &str, page: &Page) -> Result<List<CheckpointView>, ClientError> {
+    match context.output.is_narrow_table() {
+        true => context.client.checkpoints_without_digests(agent, page).await,
+        false => context.client.checkpoints(agent, page).await,
+    }
+}
+
+/// Opens and hashes a file. A pipe is copied first, because an upload may have to go back.
+fn open_upload(path: &Path) -> Result<(File, Blob), CliError> {
+    let unreadable = |error: io::Error| input::unreadable(path, &error.to_string());
+    let file = if path.as_os_str() != "-" && path.is_file() {
+        File::open(path).map_err(unreadable)?
+    } else {
+        let (from, mut copy) = (input::open(path).map_err(unreadable)?, temporary_file()?);
+        // One byte more, so that too much data is refused and not cut.
+        io::copy(&mut from.take(MAX_SAVE_ARCHIVE_BYTES + 1), &mut copy).map_err(|error| {
+            match error.kind() {
+                io::ErrorKind::StorageFull => temporary_file_failed(error),
+                _ => unreadable(error),
+            }
+        })?;
+        copy.rewind().map_err(temporary_file_failed)?;
+        copy
+    };
+    let bar = progress::of_bytes(file.metadata().map_err(unreadable)?.len());
+    let blob = digest::of(bar.wrap_read((&file).take(MAX_SAVE_ARCHIVE_BYTES + 1))).map_err(unreadable)?;
+    Ok((file, blob))
+}
+
+/// Creates a file without a name.
+fn temporary_file() -> Result<File, CliError> {
     let path = env::temp_dir().join(format!("quorate-{:032x}", rand::random::<u128>()));
     let created = File::options()
         .read(true)
@@ -200,8 +237,14 @@ async fn download(client: &Client, agent: &str, which: &CheckpointView) -> Resul
         .create_new(true)
         .mode(0o600)
         .open(&path);
-    let mut file = created.map_err(temporary_file_failed)?;
+    let file = created.map_err(temporary_file_failed)?;
     fs::remove_file(path).map_err(temporary_file_failed)?;
+    Ok(file)
+}
+
+/// Downloads a checkpoint into a temporary file, so that nothing is written to the destination before it is verified.
+async fn download(client: &Client, agent: &str, which: &CheckpointView) -> Result<File, CliError> {
+    let mut file = temporary_file()?;
     let bar = progress::of_bytes(which.bytes);
     let write = |part: bytes::Bytes| {
         bar.inc(part.len() as u64);

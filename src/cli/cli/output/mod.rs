@@ -153,6 +153,11 @@ pub fn name_of(cells: Vec<String>) -> String {
 }
 
 impl Output {
+    /// Whether the format is the default table.
+    pub(crate) fn is_narrow_table(&self) -> bool {
+        matches!(self.format, Format::Table)
+    }
+
     pub fn new(format: Format) -> Self {
         originals::keep();
         Self {

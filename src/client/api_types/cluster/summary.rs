@@ -145,6 +145,8 @@ pub enum AttentionType {
     EngineUnreachable,
     /// A pool's most recent container did not become ready.
     PoolFailing,
+    /// A replica started in the last hour from a save that may lack its last writes.
+    StateWentBack,
     /// A replica has been waiting for a container for a long time.
     AgentUnschedulable,
     /// A replica's process was restarted in the last hour.

@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{bundles, directory};
+use super::{bundles, directory, saves};
 use crate::{
     blobs::{PART, Upload, Uploader},
     command::{
@@ -69,6 +69,24 @@ pub(in crate::session) async fn answer(
             blob,
             after,
         } => directory::put(core, author, writer(placement, epoch), (blob, after), &mut stream).await,
+        RunnerCall::OpenDirectory {
+            placement,
+            epoch,
+            restore,
+        } => saves::open(core, author, writer(placement, epoch), restore).await,
+        RunnerCall::PutSave(header) => {
+            Box::pin(saves::put(
+                core,
+                author,
+                writer(header.placement, header.epoch),
+                header,
+                &mut stream,
+            ))
+            .await
+        }
+        RunnerCall::ReadSave { placement, version } => {
+            saves::read(core, author, placement, version, &mut stream).await
+        }
         RunnerCall::GetBundle { bundle, offset } => {
             bundles::get(core, author, bundle, offset, &mut stream).await
         }
@@ -316,6 +334,11 @@ async fn get(
         let all = state.checkpoints(replica);
         let found = all.iter().find(|one| one.version == version);
         let found = found.ok_or(CallResponse::Latest(all.last().copied()))?;
+        if found.incremental {
+            return Err(CallResponse::Failed(
+                "a runner before version 0.4 cannot read this save: upgrade the runner".into(),
+            ));
+        }
         Ok::<_, CallResponse>((found.blob.bytes, state.parts_of(replica, found)))
     };
     // This manager may not have applied a checkpoint that the runner has saved through another one.

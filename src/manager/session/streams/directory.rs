@@ -9,7 +9,8 @@ use crate::{
     blobs::Uploader,
     command::{CheckpointCommand, Command, Writer},
     model::{
-        Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES, Revision,
+        Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES,
+        ReplicaId, Revision,
     },
     session::{Core, access::proposer::RunnerProposer},
     task::SpawnBoxed,
@@ -32,15 +33,43 @@ pub(super) async fn put(
     (blob, after): (Blob, Option<Revision>),
     stream: &mut Stream,
 ) -> CallResult {
+    let chunks = read_chunk_list(stream, MAX_CHUNK_BYTES).await?;
+    if blob.bytes > MAX_ARCHIVE_BYTES {
+        return Err(too_large());
+    }
+    let replica = stage(core, author, writer, &chunks, stream).await?;
+    let put = CheckpointCommand::PutDirectory {
+        replica,
+        writer,
+        blob,
+        chunks,
+        condition: following(after),
+    };
+    commit(core, author, replica, put).await
+}
+
+fn too_large() -> CallResponse {
+    CallResponse::Quota("the archive of the state directory is too large".into())
+}
+
+pub(super) async fn read_chunk_list(stream: &mut Stream, max_chunk: u32) -> Result<Vec<Blob>, CallResponse> {
     let chunks: Vec<Blob> = read_argument(stream, MAX_CHUNK_LIST_BYTES).await?;
     let are_valid = chunks
         .iter()
-        .all(|chunk| (1..=MAX_CHUNK_BYTES.into()).contains(&chunk.bytes));
-    if !are_valid || chunks.len() > MAX_CHUNKS || blob.bytes > MAX_ARCHIVE_BYTES {
-        return Err(CallResponse::Quota(
-            "the archive of the state directory is too large".into(),
-        ));
-    }
+        .all(|chunk| (1..=max_chunk.into()).contains(&chunk.bytes));
+    (are_valid && chunks.len() <= MAX_CHUNKS)
+        .then_some(chunks)
+        .ok_or_else(too_large)
+}
+
+/// Requests, stores and stages the chunks that the writer's replica lacks. Returns that replica.
+pub(super) async fn stage(
+    core: &Core,
+    author: &RunnerProposer,
+    writer: Writer,
+    chunks: &[Blob],
+    stream: &mut Stream,
+) -> Result<ReplicaId, CallResponse> {
     let state = core.consensus.read().await.map_err(failed)?;
     let replica = replica_of(&state, author, writer.placement)?;
     state.may_save(replica, Some(writer)).map_err(refused)?;
@@ -91,12 +120,5 @@ pub(super) async fn put(
             staged_at = Instant::now();
         }
     }
-    let put = CheckpointCommand::PutDirectory {
-        replica,
-        writer,
-        blob,
-        chunks,
-        condition: following(after),
-    };
-    commit(core, author, replica, put).await
+    Ok(replica)
 }

@@ -24,6 +24,7 @@ mod health;
 mod managers;
 mod measure;
 pub(super) mod proxy;
+mod saves;
 mod slot;
 
 use std::{

@@ -234,6 +234,7 @@ fn frames_of_managers_stay_as_they_were_written() {
         FromManager::Checkpoint {
             placement: PlacementId(3),
             checkpoint: Checkpoint {
+                incremental: false,
                 version: 300,
                 blob: Blob {
                     id: BlobId([7; 32]),

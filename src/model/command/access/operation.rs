@@ -90,11 +90,15 @@ impl Command {
 impl CheckpointCommand {
     fn operation(&self) -> Option<Operation<'_>> {
         Some(match self {
-            Self::Put { replica, .. } => about("checkpoints.put", replica.agent, None),
+            Self::Put { replica, .. } | Self::PutArchive { replica, .. } => {
+                about("checkpoints.put", replica.agent, None)
+            }
             Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
             Self::Collect { .. }
             | Self::RecordLosses { .. }
             | Self::StageChunks { .. }
+            | Self::Save(_)
+            | Self::StageArchive { .. }
             | Self::PutDirectory { .. } => return None,
         })
     }

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::model::{Blob, BundleId, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
 
-/// The most bytes that the files of a state directory may take.
+/// The most bytes that the files of a state directory may take before cluster version 4, or with a runner before version 0.4.
 pub const MAX_STATE_DIR_BYTES: u64 = 1 << 30;
 
 /// The most chunks in the archive of a state directory.
@@ -28,31 +28,35 @@ pub struct Checkpoint {
     /// The epoch that it was written under; zero where an operator has put it.
     #[serde(default)]
     pub epoch: Revision,
-    /// Log time of that entry.
+    /// Log time of that entry. For an incremental save, the time at which the directory had this content.
     pub at: Timestamp,
+    /// Whether it is an incremental save of a state directory. The id in `blob` is then random, and not a SHA-256.
+    #[serde(default)]
+    pub incremental: bool,
 }
 
-named!(Checkpoint, omit & ["epoch"]);
+named!(Checkpoint, omit & ["epoch", "incremental"]);
 
 /// When checkpoints are requested from an agent, and how many are retained. The latest checkpoint is always retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct CheckpointPolicy {
-    /// The number of checkpoints to retain for each replica.
+    /// The number of checkpoints to retain for each replica. Of the saves of a running process's state directory, one a minute
+    /// is retained.
     #[schema(minimum = 1, maximum = 100)]
     pub keep: u32,
     /// When a new checkpoint is saved, checkpoints older than this many seconds are deleted; 0 means no age limit.
     #[schema(maximum = 31536000)]
     pub keep_seconds: u32,
     /// The interval between checkpoint requests, in seconds; 0 disables periodic requests. With `directory`, this is the
-    /// interval between saves, and 0 means 60.
+    /// interval between saves, and 0 starts a save within half a second of a write.
     #[schema(maximum = 31536000)]
     pub every_seconds: u32,
     /// The signal that requests a checkpoint. Without one, the agent learns of requests only through `GET /v1/checkpoint/wanted`
     /// on the local API.
     pub signal: Option<ProcessSignal>,
-    /// Gives each replica a writable directory, named in `QUORATE_STATE_DIR`, of at most 1 GiB. The runner saves it as the
-    /// checkpoint, periodically and when the process exits, and restores it before the process starts.
+    /// Gives each replica a writable directory, named in `QUORATE_STATE_DIR`, of at most 10 GiB. The runner saves it as the
+    /// checkpoint, as it changes and when the process exits, and restores it before the process starts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub directory: bool,
 }
@@ -153,6 +157,25 @@ pub enum RunnerCall {
     OfferEngine,
     /// Asks whether a runner that drains before it stops has anything to wait for. The answer is [`CallResponse::Departure`].
     Departure,
+    /// Announces that a process may write to its state directory. The answer is [`CallResponse::Opened`] or
+    /// [`CallResponse::NeedsArchive`].
+    #[doc(hidden)]
+    OpenDirectory {
+        placement: PlacementId,
+        epoch: Revision,
+        /// A random number if the directory was restored for this process. It identifies a repeated call.
+        restore: Option<u64>,
+    },
+    /// Saves the changes of a state directory.
+    #[doc(hidden)]
+    PutSave(super::save::SaveHeader),
+    /// Reads an incremental save. A frame with the sizes of its segments follows [`CallResponse::Bytes`]. The runner then sends
+    /// [`SegmentRead`](super::save::SegmentRead)s, and the bytes of each follow another [`CallResponse::Bytes`].
+    #[doc(hidden)]
+    ReadSave {
+        placement: PlacementId,
+        version: Revision,
+    },
 }
 
 /// A manager's response to a [`RunnerCall`].
@@ -198,6 +221,16 @@ pub enum CallResponse {
         /// Whether a replica is leaving, or another container could take one.
         can_progress: bool,
     },
+    /// The managers accept incremental saves of the directory.
+    #[doc(hidden)]
+    Opened {
+        latest: Option<Checkpoint>,
+        /// Whether the next save can be a delta on top of `latest`.
+        takes_delta: bool,
+    },
+    /// The cluster has not been finalized at version 4, so the directory must be saved with [`RunnerCall::PutDirectory`].
+    #[doc(hidden)]
+    NeedsArchive,
 }
 
 /// How an unsaved state directory relates to the cluster's state.

@@ -5,3 +5,4 @@ pub(super) mod blob;
 pub(super) mod blob_owner;
 pub(super) mod checkpoint;
 pub mod digest;
+pub mod save;

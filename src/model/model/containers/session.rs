@@ -24,7 +24,11 @@ use crate::model::{
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::between(11, DETACHED_VERSION);
+pub const PROTOCOL: Versions = Versions::between(11, SAVES_VERSION);
+
+/// The version that added the calls for incremental saves.
+#[doc(hidden)]
+pub const SAVES_VERSION: u16 = 14;
 
 /// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
 #[doc(hidden)]

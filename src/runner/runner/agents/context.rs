@@ -29,6 +29,7 @@ use crate::{
             program::Inherited,
             stray::{self, Mark},
         },
+        saves::SaveServices,
         streams::{proxy::Proxy, uplink::Uplink},
     },
 };
@@ -37,6 +38,7 @@ use crate::{
 pub(in crate::runner) struct RunnerServices {
     pub dirs: Dirs,
     pub state: Arc<StateStore>,
+    pub saves: SaveServices,
     /// Whether replicas start from their last save after a reboot, and not from the local disk.
     pub restore_after_reboot: bool,
     pub bundles: BundleCache,
@@ -91,6 +93,7 @@ impl RunnerServices {
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
             state: Arc::new(StateStore::new(&dirs.agents)),
+            saves: SaveServices::default(),
             restore_after_reboot: config.agents.restore_after_reboot,
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),

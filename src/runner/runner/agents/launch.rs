@@ -27,7 +27,7 @@ use crate::runner::{
 const COUNT: Duration = Duration::from_secs(1);
 
 impl ProcessEnd {
-    pub(super) fn not_started(words: String) -> Self {
+    pub(in crate::runner) fn not_started(words: String) -> Self {
         Self::Itself {
             code: exec::CANNOT_RUN as u8,
             words,
@@ -63,8 +63,8 @@ impl Actor {
                 "cannot give the agent access to its checkpoint: {error}"
             ));
         }
-        if let Err(why) = self.restore_directory(order, keep, setup.files.owner).await {
-            return ProcessEnd::not_started(why);
+        if let Err(end) = Box::pin(self.restore_directory(order, keep, setup.files.owner)).await {
+            return end;
         }
         if let Err(why) = self.seed_kept_files(order, setup.files.owner).await {
             return ProcessEnd::not_started(why);
@@ -106,6 +106,7 @@ impl Actor {
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
         match blocking(move || Setup::of(&context, who, &asked, record)).await {
             Ok((setup, listener)) => {
+                process.join(&setup.launch.shims);
                 // The file may be missing or old. The process has read what it needs, and one that asks gets the latest.
                 let _ = self.checkpoint.give_to(setup.files.owner).await;
                 Lifecycle {

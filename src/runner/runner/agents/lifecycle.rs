@@ -138,7 +138,8 @@ impl Lifecycle<'_> {
         };
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
-        let saved = over.run_until_cancelled(actor.save_periodically(self.order.clone(), self.process.pid()));
+        let saved = actor.keep_saving(self.order.clone(), self.setup.launch.shims.clone());
+        let saved = over.run_until_cancelled(Box::pin(saved));
         let (activity, unsaved) = (endpoint.activity.clone(), actor.checkpoint.unsaved.subscribe());
         let reported = activity.report(&facilities.uplink, actor.id, actor.orders.clone(), unsaved);
         let reported = over.run_until_cancelled(Box::pin(reported));
@@ -431,7 +432,7 @@ impl Lifecycle<'_> {
         words.extend((!healthy).then(|| readiness::waiting_for(&self.order.spec)));
         words.extend(self.origin.words().map(str::to_owned));
         words.extend(self.setup.words());
-        words.extend(self.actor.checkpoint.unsaved.borrow().clone());
+        words.extend(self.actor.checkpoint.words());
         self.report(
             if healthy {
                 AgentState::Running

@@ -8,7 +8,7 @@ mod free_port;
 pub(super) mod health;
 pub(super) mod inputs;
 mod launch;
-mod lifecycle;
+pub(super) mod lifecycle;
 mod local_api;
 pub(super) mod placement;
 mod readiness;

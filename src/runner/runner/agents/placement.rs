@@ -362,7 +362,7 @@ impl Actor {
     /// Waits until the latest checkpoint is here, however long that takes: without it the replica would begin from nothing.
     pub(super) async fn checkpoint_provided(&self, restarts: u32) {
         let mut pauses = checkpoint::PAUSES;
-        while let Err(why) = self.checkpoint.provide().await {
+        while let Err(why) = self.checkpoint.provide_for_start().await {
             let order = self.orders.borrow().clone();
             let words = format!("waiting for its checkpoint: {why}");
             self.report(&order, AgentState::Starting, words, restarts);

@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{snapshot::Snapshot, transfer};
+use super::{download, snapshot::Snapshot, transfer};
 use crate::{
     backoff::Backoff,
     http::{Code, Problem},
@@ -33,6 +33,7 @@ use crate::{
         agents::{context::RunnerServices, placement::DesiredPlacement},
         blocking,
         isolation::account::Account,
+        saves::saver::Saver,
     },
 };
 
@@ -64,6 +65,8 @@ struct Known {
     told: (Revision, Option<Checkpoint>),
     latest: Option<Checkpoint>,
     owner: Option<Account>,
+    /// Why saves of the state directory cost more than usual.
+    note: Option<&'static str>,
 }
 
 /// See the module.
@@ -76,6 +79,7 @@ pub(in crate::runner) struct CheckpointFile {
     turn: Turn<Option<Blob>>,
     /// Why the last save of the state directory failed, as a clause of the replica's reason.
     pub unsaved: watch::Sender<Option<String>>,
+    pub(super) saver: Arc<Turn<Saver>>,
 }
 
 impl CheckpointFile {
@@ -91,6 +95,7 @@ impl CheckpointFile {
             known: Mutex::default(),
             turn: Turn::default(),
             unsaved: watch::Sender::default(),
+            saver: Arc::default(),
         }
     }
 
@@ -119,6 +124,35 @@ impl CheckpointFile {
         self.known().latest
     }
 
+    pub(in crate::runner) fn set_latest(&self, latest: Option<Checkpoint>) {
+        self.known().latest = latest;
+    }
+
+    /// The clauses about the state directory in the replica's reason. A failure must come last.
+    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> + use<> {
+        let note = self.known().note.map(str::to_owned);
+        note.into_iter().chain(self.unsaved.borrow().clone())
+    }
+
+    pub(super) fn set_note(&self, note: Option<&'static str>) {
+        if std::mem::replace(&mut self.known().note, note) != note {
+            self.unsaved.send_modify(|_| {});
+        }
+    }
+
+    /// Whether the latest checkpoint goes straight into the state directory, without the file.
+    fn is_streamed(&self) -> bool {
+        self.latest().is_some_and(|latest| latest.incremental) && self.orders.borrow().spec.has_state_dir()
+    }
+
+    /// As [`Self::provide`], if a process needs the file to start.
+    pub(in crate::runner) async fn provide_for_start(&self) -> Result<(), String> {
+        match self.is_streamed() {
+            true => self.clear(FILE).await,
+            false => self.provide().await.map(drop),
+        }
+    }
+
     /// Lets this user read the file, now and whenever it is replaced.
     pub(in crate::runner) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
         let has_one = {
@@ -126,7 +160,7 @@ impl CheckpointFile {
             known.owner = owner;
             known.latest.is_some()
         };
-        match has_one {
+        match has_one && !self.is_streamed() {
             true => self.put_in_place(FILE).await,
             false => Ok(()),
         }
@@ -169,7 +203,7 @@ impl CheckpointFile {
                 .await
                 .map_err(|error| error.to_string())?;
             // The cutover may have come meanwhile, with a later one.
-            if self.known().latest == Some(latest) {
+            if self.latest() == Some(latest) || self.is_streamed() {
                 return Ok(Some((latest, file)));
             }
         }
@@ -190,12 +224,24 @@ impl CheckpointFile {
 
     async fn fetch(&self, checkpoint: Checkpoint, fetched: &mut Option<Blob>) -> Result<(), CallResponse> {
         let failed = |error: io::Error| CallResponse::Failed(error.to_string());
-        if *fetched != Some(checkpoint.blob) {
+        if *fetched != Some(checkpoint.blob) || checkpoint.incremental {
             let home = self.facilities.dirs.home(self.placement);
             let made = blocking(move || fs::DirBuilder::new().recursive(true).mode(0o700).create(home));
             made.await.map_err(failed)?;
             self.clear(FETCHED).await.map_err(CallResponse::Failed)?;
             *fetched = Some(checkpoint.blob);
+        }
+        if checkpoint.incremental {
+            let path = self.path(FETCHED);
+            Box::pin(download::to_file(
+                &self.facilities,
+                self.placement,
+                checkpoint,
+                &path,
+            ))
+            .await
+            .map_err(failed)?;
+            return self.put_in_place(FETCHED).await.map_err(failed);
         }
         transfer::fetch(
             &self.facilities.uplink,

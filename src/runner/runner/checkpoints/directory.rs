@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::{
     checkpoint,
+    download::Parts,
     flush::{Flush, sync_dir},
     freeze::Frozen,
     marker::{Marker, Origin},
@@ -24,15 +25,18 @@ use super::{
 use crate::{
     archive::{self, Kind},
     machine::boot_id,
-    model::{DirectoryStatus, Revision, error_chain},
+    model::{AgentState, Checkpoint, DirectoryStatus, Revision, error_chain},
     runner::{
         agents::{
             dirs::passable,
+            lifecycle::ProcessEnd,
             placement::{Actor, DesiredPlacement},
         },
         blocking,
         isolation::account::Account,
+        saves::saver::Saver,
     },
+    save_format::Tree,
 };
 
 /// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
@@ -42,32 +46,19 @@ pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
     }
 }
 
-/// Prepares the directory in `entry` for a process of `owner`. Unless it is kept, it is unpacked from `checkpoint`. Blocks.
-fn restore(
-    store: &StateStore,
-    entry: &Path,
-    keep: bool,
-    checkpoint: Option<&Path>,
-    owner: Option<Account>,
-) -> io::Result<()> {
-    // A runner that was killed during a save has left its archive.
-    for archive in entries(entry).filter(|path| path.extension().is_some_and(|extension| extension == "tar"))
-    {
-        ignore_absent(fs::remove_file(archive))?;
-    }
-    let dir = entry.join(DIR);
-    if keep {
-        return ownership::hand_over(&dir, owner);
-    }
+/// Replaces the directory in `entry` with the content of an archive. Blocks.
+fn replace(store: &StateStore, entry: &Path, from: impl Read, owner: Option<Account>) -> io::Result<()> {
     store.clear(entry)?;
-    let from: Box<dyn Read> = match checkpoint {
-        Some(path) => Box::new(File::open(path)?),
-        None => Box::new(io::empty()),
-    };
     let owner = owner.map(|account| (account.user, account.group));
-    archive::unpack(from, &dir, Kind::StateDirectory { owner })
-        .map_err(|error| io::Error::other(error_chain(&error)))?;
-    Ok(())
+    archive::unpack(from, &entry.join(DIR), Kind::StateDirectory { owner })
+        .map_err(|error| io::Error::other(error_chain(&error)))
+}
+
+/// Deletes the archives that a runner has left if it was killed during a save. Blocks.
+fn remove_archives(entry: &Path) -> io::Result<()> {
+    let mut archives =
+        entries(entry).filter(|path| path.extension().is_some_and(|extension| extension == "tar"));
+    archives.try_for_each(|archive| ignore_absent(fs::remove_file(archive)))
 }
 
 /// Flushes the directory in `entry`, and the directories that lead to it from the data directory. Blocks.
@@ -155,35 +146,50 @@ impl Actor {
         }
     }
 
-    /// Prepares the claimed directory for a process that is about to start. The latest checkpoint has been fetched.
+    /// Prepares the claimed directory for a process that is about to start.
     ///
     /// # Errors
-    /// Why the process cannot start.
+    /// Why the process does not start.
     pub(in crate::runner) async fn restore_directory(
         &self,
         order: &DesiredPlacement,
         keep: bool,
         owner: Option<Account>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ProcessEnd> {
         if !order.spec.has_state_dir() {
             return Ok(());
         }
+        // This also waits for the blocking work of a cancelled save.
+        let mut saver = self.checkpoint.saver.lock().await;
         let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
-        let (latest_save, should_flush) = (self.checkpoint.latest(), self.keeps_through_reboots());
-        let latest = latest_save.map(|latest| latest.version);
-        let mut marker = self.marker(order, latest);
-        let restored = blocking(move || {
-            let (entry, checkpoint) = (
-                store.parent(&home, replica),
-                latest.map(|_| home.join(checkpoint::FILE)),
-            );
-            let old = Marker::read(&entry).unwrap_or_default();
-            marker.inherited = old.inherited || old.dirty && old.epoch != marker.epoch;
-            let keep = keep && entry.join(DIR).is_dir();
-            restore(&store, &entry, keep, checkpoint.as_deref(), owner)?;
+        let (old, keep, entry) = blocking(move || {
+            let entry = store.parent(&home, replica);
+            (
+                Marker::read(&entry).unwrap_or_default(),
+                keep && entry.join(DIR).is_dir(),
+                entry,
+            )
+        })
+        .await;
+        let latest = self.checkpoint.latest();
+        let mut marker = self.marker(order, latest.map(|latest| latest.version));
+        let is_restart = keep && old.epoch == marker.epoch;
+        marker.inherited = old.inherited || old.dirty && old.epoch != marker.epoch;
+        if keep {
+            marker.synced = old.disk_has(latest);
+            (marker.unconfirmed, marker.flush_failed) = (old.unconfirmed, old.flush_failed);
+            saver.reuse(is_restart);
+        } else {
+            *saver = Saver::default();
+            let tree = self.unpack(order, &entry, latest, owner).await?;
+            let (services, entry) = (self.context.facilities.clone(), entry.clone());
+            *saver = blocking(move || Saver::restored(&services.saves, &entry, latest, tree)).await;
+        }
+        let should_flush = self.keeps_through_reboots();
+        let prepared = blocking(move || {
+            remove_archives(&entry)?;
             if keep {
-                marker.synced = old.disk_has(latest_save);
-                (marker.unconfirmed, marker.flush_failed) = (old.unconfirmed, old.flush_failed);
+                ownership::hand_over(&entry.join(DIR), owner)?;
             }
             // The program syncs only its own writes, and assumes that the files that it finds are on the disk.
             if should_flush && !marker.synced {
@@ -192,9 +198,85 @@ impl Actor {
             marker.write(&entry)?;
             passable(&entry)
         });
-        restored.await.map_err(|error| match latest {
-            Some(version) => format!("cannot restore the state directory from checkpoint {version}: {error}"),
-            None => format!("cannot create the state directory: {error}"),
-        })
+        prepared.await.map_err(|error| not_restored(latest, &error))?;
+        // A restart in place must work without the managers. Any other start waits, so that it cannot go back unreported.
+        if !is_restart {
+            self.await_open(order, &mut saver).await?;
+        }
+        Ok(())
     }
+
+    /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.
+    async fn unpack(
+        &self,
+        order: &DesiredPlacement,
+        entry: &Path,
+        from: Option<Checkpoint>,
+        owner: Option<Account>,
+    ) -> Result<Option<Tree>, ProcessEnd> {
+        let (store, entry, file) = (
+            self.context.facilities.state.clone(),
+            entry.to_owned(),
+            self.home().join(checkpoint::FILE),
+        );
+        let (sender, parts) = Parts::channel();
+        let unpacking = blocking(move || match from {
+            None => replace(&store, &entry, io::empty(), owner),
+            Some(save) if save.incremental => replace(&store, &entry, parts, owner),
+            Some(_) => replace(&store, &entry, File::open(file)?, owner),
+        });
+        let downloading = async {
+            let Some(save) = from.filter(|save| save.incremental) else {
+                return Ok(None);
+            };
+            tokio::select! {
+                tree = self.download(order, save, sender) => Ok(tree),
+                () = self.dismissed(order) => Err(ProcessEnd::Ordered),
+            }
+        };
+        // The thread is awaited even if the download is cancelled, so that it cannot write into the next directory.
+        let (unpacked, tree) = tokio::join!(unpacking, downloading);
+        let tree = tree?;
+        unpacked
+            .map(|()| tree)
+            .map_err(|error| not_restored(from, &error))
+    }
+
+    async fn await_open(&self, order: &DesiredPlacement, saver: &mut Saver) -> Result<(), ProcessEnd> {
+        let opening = async {
+            let mut pauses = checkpoint::PAUSES;
+            while let Err(failure) = self.open_directory(saver, order.epoch).await {
+                self.report_step(
+                    order,
+                    AgentState::Starting,
+                    format!("waiting to open its state directory: {}", failure.reason),
+                );
+                sleep(pauses.next_max_delay()).await;
+            }
+        };
+        tokio::select! {
+            () = opening => Ok(()),
+            () = self.dismissed(order) => Err(ProcessEnd::Ordered),
+        }
+    }
+
+    /// Reports a state with the number of restarts that was last reported.
+    pub(super) fn report_step(&self, order: &DesiredPlacement, state: AgentState, reason: String) {
+        let restarts = self
+            .context
+            .reports
+            .latest()
+            .get(&self.id)
+            .map_or(0, |report| report.restarts);
+        self.report(order, state, reason, restarts);
+    }
+}
+
+fn not_restored(from: Option<Checkpoint>, error: &io::Error) -> ProcessEnd {
+    ProcessEnd::not_started(match from {
+        Some(Checkpoint { version, .. }) => {
+            format!("cannot restore the state directory from checkpoint {version}: {error}")
+        }
+        None => format!("cannot create the state directory: {error}"),
+    })
 }

@@ -3,7 +3,13 @@
 //! A flush has two steps, so that the agent need not wait for the disk: the entries are opened while its processes are paused, and
 //! synced after they have continued. A walk of the live directory could miss a file that is renamed meanwhile.
 
-use std::{fs::File, io, os::unix::fs::OpenOptionsExt, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io,
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    path::Path,
+};
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat, syncfs};
 
@@ -11,31 +17,60 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat, syncfs};
 /// waits for the writes of other programs.
 const MAX_OPEN: usize = 64;
 
-/// The entries that a directory had at one moment.
-#[derive(Debug)]
-pub(super) struct Flush {
-    root: File,
-    /// `None` if they could not all be opened.
-    entries: Option<Vec<File>>,
+/// Open files and directories of one file system that are to be synced.
+#[derive(Debug, Default)]
+pub(in crate::runner) struct Flush {
+    /// By inode number.
+    entries: BTreeMap<u64, File>,
+    /// Whether some could not be held open.
+    is_partial: bool,
 }
 
 impl Flush {
+    /// Adds a file or a directory.
+    pub(in crate::runner) fn add(&mut self, entry: &File) {
+        if self.is_partial {
+            return;
+        }
+        match entry
+            .metadata()
+            .and_then(|found| Ok((found.ino(), entry.try_clone()?)))
+        {
+            Ok((inode, entry)) => {
+                self.entries.entry(inode).or_insert(entry);
+                self.is_partial = self.entries.len() > MAX_OPEN;
+            }
+            Err(_) => self.is_partial = true,
+        }
+    }
+
     /// Opens a directory that no process is changing. It follows no link.
     pub(super) fn prepare(dir: &Path) -> io::Result<Self> {
         let root = File::options()
             .read(true)
             .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
             .open(dir)?;
-        let entries = open_entries(&root);
-        Ok(Self { root, entries })
+        let (mut flush, entries) = (Self::default(), open_entries(&root));
+        entries
+            .iter()
+            .flatten()
+            .chain([&root])
+            .for_each(|entry| flush.add(entry));
+        flush.is_partial |= entries.is_none();
+        Ok(flush)
     }
 
-    /// Returns when the disk has everything that was written before [`Self::prepare`].
-    pub(super) fn run(self) -> io::Result<()> {
-        match &self.entries {
-            Some(entries) => entries.iter().chain([&self.root]).try_for_each(File::sync_all),
-            None => Ok(syncfs(&self.root)?),
+    /// Returns when the disk has everything that was written to the entries before they were added.
+    pub(in crate::runner) fn run(self) -> io::Result<()> {
+        let mut entries = self.entries.values();
+        if self.is_partial {
+            return Ok(syncfs(
+                entries
+                    .next()
+                    .ok_or_else(|| io::Error::other("too many open files"))?,
+            )?);
         }
+        entries.try_for_each(File::sync_all)
     }
 }
 

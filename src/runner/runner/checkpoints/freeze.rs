@@ -22,19 +22,19 @@ const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Stopped processes, parents first. They continue when this is dropped.
 #[derive(Debug)]
-pub(super) struct Frozen(Vec<i32>);
+pub(in crate::runner) struct Frozen(Vec<i32>);
 
 impl Frozen {
-    /// Stops all descendants of a shim, and waits until none of their threads runs. Blocks.
+    /// Stops all descendants of the shims, and waits until none of their threads runs. Blocks.
     ///
     /// # Errors
     /// When they do not stop in time.
-    pub(super) fn new(shim: i32) -> Result<Self, String> {
+    pub(in crate::runner) fn new(shims: &[i32]) -> Result<Self, String> {
         let (mut frozen, began) = (Self(Vec::new()), Instant::now());
-        let (mut signalled, mut stopped) = (BTreeSet::new(), BTreeSet::from([shim]));
+        let (mut signalled, mut stopped) = (BTreeSet::new(), BTreeSet::from_iter(shims.iter().copied()));
         loop {
-            let mut is_quiet = true;
-            visit_descendants(Path::new("/proc"), shim, |pid| {
+            let (mut is_quiet, progress) = (true, signalled.len() + stopped.len());
+            let mut visit = |pid| {
                 if signalled.contains(&pid) && has_stopped(pid) {
                     // One more pass follows each process that stops, because it may have started another.
                     is_quiet &= !stopped.insert(pid);
@@ -46,7 +46,10 @@ impl Frozen {
                     // It may have exited.
                     let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
                 }
-            });
+            };
+            shims
+                .iter()
+                .for_each(|shim| visit_descendants(Path::new("/proc"), *shim, &mut visit));
             if is_quiet {
                 return Ok(frozen);
             }
@@ -55,7 +58,10 @@ impl Frozen {
                     "the agent's processes did not pause within {STOPS_WITHIN:?}"
                 ));
             }
-            thread::sleep(Duration::from_millis(1));
+            // A process usually stops within microseconds, and the others are already waiting for it.
+            if progress == signalled.len() + stopped.len() {
+                thread::sleep(Duration::from_micros(50) + began.elapsed() / 16);
+            }
         }
     }
 
@@ -128,7 +134,7 @@ mod tests {
         };
         let pid = shim.id().cast_signed();
         let has_started = grows_beyond(0);
-        let frozen = Frozen::new(pid);
+        let frozen = Frozen::new(&[pid]);
         let size = written();
         thread::sleep(Duration::from_millis(100));
         let stood_still = frozen.is_ok() && written() == size;
@@ -153,7 +159,7 @@ mod tests {
         let mut shim = command.spawn().unwrap();
         shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         for _ in 0..200 {
-            drop(Frozen::new(shim.id().cast_signed()).unwrap());
+            drop(Frozen::new(&[shim.id().cast_signed()]).unwrap());
         }
         assert_eq!(shim.wait_with_output().unwrap().stdout, b"False\n");
     }

@@ -7,7 +7,7 @@
 //! cache, and a virtual machine can boot from an earlier snapshot of its disk. So the marker also records which checkpoints the disk
 //! is known to have. If the latest one is not among them, the replica starts from that checkpoint instead.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, os::unix::fs::FileExt, path::Path};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,11 +19,16 @@ use crate::{
 
 pub(super) const FILE: &str = "state.json";
 
+/// Amends the marker with the latest incremental save. It is one sector, overwritten in place: that is atomic, and takes one sync
+/// where replacing the marker takes two.
+const PROGRESS: &str = "state.progress";
+const PROGRESS_BYTES: usize = 128;
+
 /// The limit of [`Marker::unconfirmed`].
 const MAX_UNCONFIRMED: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Marker {
+pub(in crate::runner) struct Marker {
     /// The machine's boot id.
     pub boot: String,
     /// The epoch of the last process that had the directory.
@@ -38,7 +43,7 @@ pub(super) struct Marker {
     /// Whether the disk has everything in `base`. Runners before version 0.4 do not sync the directory.
     #[serde(default)]
     pub synced: bool,
-    /// The SHA-256 of each later save that the disk has. The managers may have committed one whose response did not arrive.
+    /// The id of each later save that the disk has. The managers may have committed one whose response did not arrive.
     #[serde(default)]
     pub unconfirmed: Vec<String>,
     /// Whether a flush has failed since the directory was restored. Linux reports a write error once and does not write those
@@ -52,7 +57,7 @@ pub(super) struct Marker {
 
 /// Whose directory it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Origin {
+pub(in crate::runner) struct Origin {
     pub container: ContainerId,
     pub replica: ReplicaId,
     pub agent: Name,
@@ -70,10 +75,92 @@ impl Marker {
     }
 
     pub(super) fn try_read(parent: &Path) -> io::Result<Option<Self>> {
-        match fs::read(parent.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => Ok(Some(serde_json::from_slice(&read?)?)),
+        let mut marker: Self = match fs::read(parent.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => serde_json::from_slice(&read?)?,
+        };
+        let progress = fs::read(parent.join(PROGRESS)).unwrap_or_default();
+        if let Ok((epoch, base, save)) =
+            serde_json::from_slice::<(Revision, Option<Revision>, String)>(&progress)
+            && epoch == marker.epoch
+        {
+            marker.base = marker.base.max(base);
+            save.parse()
+                .into_iter()
+                .for_each(|save| marker.add_unconfirmed(save));
         }
+        Ok(Some(marker))
+    }
+
+    /// Records how the flush of a cut ended, if it had one, and that the disk has `save`.
+    pub(in crate::runner) fn record_cut(
+        &self,
+        parent: &Path,
+        flushed: Option<io::Result<()>>,
+        save: Option<BlobId>,
+    ) -> io::Result<()> {
+        if save.is_none() && !matches!(flushed, Some(Err(_))) {
+            return Ok(());
+        }
+        Self::update(parent, self.epoch, |mut marker| {
+            let old = marker.clone();
+            match flushed {
+                Some(flushed) => marker.record_flush(parent, flushed),
+                None => marker.synced = false,
+            }
+            if marker != old {
+                marker.write_locked(parent)?;
+            }
+            match save.filter(|_| marker.synced) {
+                Some(save) => marker.write_progress(parent, Some(save))?.sync_data(),
+                None => Ok(()),
+            }
+        })
+    }
+
+    /// Records that the managers have committed an incremental save. `is_last` means that its process had exited.
+    pub(in crate::runner) fn record_save(parent: &Path, saved: Checkpoint, is_last: bool) -> io::Result<()> {
+        Self::update(parent, saved.epoch, |old| {
+            // If the cut could not be recorded, its flush may have failed.
+            let synced = old.disk_has(Some(saved));
+            let is_routine = !is_last && !old.inherited && synced == old.synced;
+            let marker = Self {
+                base: Some(saved.version),
+                dirty: !is_last,
+                inherited: false,
+                synced,
+                unconfirmed: Vec::new(),
+                ..old
+            };
+            match is_routine {
+                // The disk already has the save's id, so this needs no sync.
+                true => marker.write_progress(parent, None).map(drop),
+                false => marker.write_locked(parent),
+            }
+        })
+    }
+
+    /// Calls `change` with the marker, unless a later epoch has taken the directory over.
+    fn update(parent: &Path, epoch: Revision, change: impl FnOnce(Self) -> io::Result<()>) -> io::Result<()> {
+        let _lock = lock(parent)?;
+        Self::try_read(parent)?
+            .filter(|marker| marker.epoch == epoch)
+            .map_or(Ok(()), change)
+    }
+
+    fn write_progress(&self, parent: &Path, save: Option<BlobId>) -> io::Result<fs::File> {
+        let file = fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(parent.join(PROGRESS))?;
+        let text = serde_json::to_string(&(
+            self.epoch,
+            self.base,
+            save.map(|id| id.to_string()).unwrap_or_default(),
+        ))?;
+        file.write_all_at(format!("{text:PROGRESS_BYTES$}").as_bytes(), 0)?;
+        Ok(file)
     }
 
     pub(super) fn write(&self, parent: &Path) -> io::Result<()> {
@@ -95,6 +182,8 @@ impl Marker {
         fs::write(&new, serde_json::to_vec(self)?)?;
         fs::File::open(&new)?.sync_all()?;
         fs::rename(new, parent.join(FILE))?;
+        // This clears the amendment. It also allocates the sector, so that saves can be recorded on a full disk.
+        self.write_progress(parent, None)?.sync_data()?;
         sync_dir(parent)
     }
 
@@ -153,6 +242,7 @@ mod tests {
             blob: Blob { id, bytes: 1 },
             epoch: 5,
             at: Timestamp::default(),
+            incremental: false,
         })
     }
 

@@ -2,11 +2,13 @@
 
 pub(super) mod checkpoint;
 pub(super) mod directory;
+mod download;
 pub(super) mod flush;
-mod freeze;
-mod marker;
+pub(super) mod freeze;
+pub(super) mod marker;
 mod ownership;
-mod save;
+pub(super) mod save;
+mod save_archive;
 mod snapshot;
 pub(super) mod store;
 pub(super) mod transfer;

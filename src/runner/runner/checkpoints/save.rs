@@ -1,21 +1,36 @@
-//! Saves the state directory of a placement, periodically and after each exit.
+//! Decides when the state directory of a placement is saved: as it changes, and after each exit. Reports saves that fail or lag.
 
-use std::{path::Path, time::Duration};
+use std::{pin::pin, time::Duration};
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
-use super::{checkpoint, flush::Flush, marker::Marker, snapshot::Snapshot, store::DIR};
+use super::{checkpoint, marker::Marker};
 use crate::{
-    http::Code,
-    model::{AgentState, BlobId, text::NOT_SAVED},
+    model::{AgentState, CallResponse, text::NOT_SAVED},
     runner::{
         agents::placement::{Actor, DesiredPlacement, TargetState},
         blocking,
+        process::shims::Shims,
+        saves::saver::Attempt,
     },
 };
 
-/// The interval between saves if the spec has none.
-const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval between checks for changes.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The interval between saves as whole archives, if the spec has none.
+const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long a save is retried before its failure is reported. An election and a new session fit in well.
+const SAVED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The pause after a failed save. It is longer if the attempt was expensive.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// A lag that exceeds the spec's interval by this much is reported as a failure.
+const MAX_LAG: Duration = Duration::from_secs(60);
+const LAGGING: &str =
+    "its saves are more than a minute behind, because its files change faster than they can be read and sent";
 
 /// How long a replica that is leaving keeps trying to save.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
@@ -24,50 +39,112 @@ const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Why a save failed.
-struct SaveError {
-    reason: String,
-    is_temporary: bool,
+pub(in crate::runner) struct SaveError {
+    pub(super) reason: String,
+    pub(super) is_temporary: bool,
 }
 
-/// Flushes the files of a save, and returns the marker that records this.
-async fn flush_save(flush: Flush, parent: &Path, old: Marker, save: BlobId) -> Marker {
-    let parent = parent.to_owned();
-    blocking(move || {
-        let mut marker = old.clone();
-        marker.record_flush(&parent, flush.run());
-        marker.add_unconfirmed(save);
-        // This task outlives a cancelled save. If the disk is full, the write after the commit is a second chance.
-        let _ = marker.replace(&parent, &old);
-        marker
-    })
-    .await
+impl SaveError {
+    pub(in crate::runner) fn temporary(reason: String) -> Self {
+        Self {
+            reason,
+            is_temporary: true,
+        }
+    }
+
+    pub(in crate::runner) fn permanent(reason: String) -> Self {
+        Self {
+            reason,
+            is_temporary: false,
+        }
+    }
+}
+
+impl From<CallResponse> for SaveError {
+    fn from(response: CallResponse) -> Self {
+        match response {
+            CallResponse::Fenced(why) | CallResponse::Quota(why) => Self::permanent(why),
+            CallResponse::Failed(why) => Self::temporary(why),
+            _ => Self::temporary("unexpected response from the manager".into()),
+        }
+    }
 }
 
 impl Actor {
-    /// Saves the directory at the spec's interval, while the processes below `shim` run. It returns only if there is none.
-    pub(in crate::runner) async fn save_periodically(&self, order: DesiredPlacement, shim: i32) {
+    /// Saves the directory while the processes below `shims` run. It returns only if there is no directory.
+    pub(in crate::runner) async fn keep_saving(&self, order: DesiredPlacement, shims: Shims) {
         if !order.spec.has_state_dir() {
             return;
         }
-        let (mut orders, mut saved) = (self.orders.clone(), Instant::now());
+        // The replicas of a runner often start together, and need not save together.
+        let mut ticks = interval_at(Instant::now() + TICK.mul_f64(rand::random()), TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut saved = Instant::now();
         loop {
-            let interval = match orders
-                .borrow_and_update()
-                .spec
-                .checkpoint
-                .map(|policy| policy.every_seconds)
+            let began = ticks.tick().await;
+            if !self
+                .is_save_due(&order, &shims, began.saturating_duration_since(saved))
+                .await
             {
-                None | Some(0) => DEFAULT_INTERVAL,
-                Some(seconds) => Duration::from_secs(seconds.into()),
-            };
-            tokio::select! {
-                Ok(()) = orders.changed() => {}
-                () = sleep_until(saved + interval) => {
-                    // The failure is in the replica's reason, and the next save tries again.
-                    let _ = self.save(&order, Some(shim)).await;
-                    saved = Instant::now();
-                }
+                continue;
             }
+            let mut saving = pin!(self.save(&order, Some(&shims)));
+            let result = match timeout(MAX_LAG, &mut saving).await {
+                Ok(result) => result,
+                Err(_) => {
+                    self.report_lag();
+                    saving.await
+                }
+            };
+            match result {
+                Ok(true) => saved = began,
+                Ok(false) => {}
+                Err(failure) if failure.is_temporary => {}
+                Err(_) => sleep((began.elapsed() * 10).clamp(RETRY, MAX_LAG)).await,
+            }
+        }
+    }
+
+    async fn is_save_due(&self, order: &DesiredPlacement, shims: &Shims, since_last: Duration) -> bool {
+        let mut saver = self.checkpoint.saver.lock().await;
+        let every = self
+            .orders
+            .borrow()
+            .spec
+            .checkpoint
+            .map_or(0, |policy| policy.every_seconds);
+        let interval = match every {
+            0 if saver.needs_archive => ARCHIVE_INTERVAL,
+            seconds => Duration::from_secs(seconds.into()),
+        };
+        self.checkpoint.set_note(saver.note());
+        if saver
+            .unsaved_since()
+            .is_some_and(|since| since.elapsed() > interval + MAX_LAG)
+        {
+            self.report_lag();
+        }
+        let is_due = since_last >= interval && saver.is_due(shims);
+        if !is_due && saver.must_open() {
+            // The next tick tries again, and so does a save, which reports the failure.
+            let _ = timeout(SAVED_WITHIN, self.open_directory(&mut saver, order.epoch)).await;
+        }
+        is_due
+    }
+
+    /// Reports a long lag, unless its cause is reported already.
+    fn report_lag(&self) {
+        if self.checkpoint.unsaved.borrow().is_none() {
+            self.set_unsaved(Some(format!("{NOT_SAVED}{LAGGING}")));
+        }
+    }
+
+    fn set_unsaved(&self, unsaved: Option<String>) {
+        if *self.checkpoint.unsaved.borrow() != unsaved {
+            if let Some(reason) = &unsaved {
+                tracing::warn!(replica = %self.replica, "{reason}");
+            }
+            self.checkpoint.unsaved.send_replace(unsaved);
         }
     }
 
@@ -76,18 +153,7 @@ impl Actor {
         let is_leaving = self.orders.borrow().want == TargetState::Leave;
         if order.spec.has_state_dir() && !is_leaving {
             // A rollout must not count the replica as running during a long save.
-            let restarts = self
-                .context
-                .reports
-                .latest()
-                .get(&self.id)
-                .map_or(0, |report| report.restarts);
-            self.report(
-                order,
-                AgentState::Stopping,
-                "saving its state directory".into(),
-                restarts,
-            );
+            self.report_step(order, AgentState::Stopping, "saving its state directory".into());
             let _ = self.save_last(order).await;
         }
     }
@@ -99,7 +165,7 @@ impl Actor {
             sleep(AFTER_DEADLINE).await;
         };
         tokio::select! {
-            saved = self.save(order, None) => saved,
+            saved = self.save(order, None) => saved.map(drop),
             () = deadline => {
                 let reason = format!("{NOT_SAVED}the runner is shutting down");
                 tracing::warn!(replica = %self.replica, "{reason}");
@@ -137,83 +203,55 @@ impl Actor {
         }
     }
 
-    /// Saves the directory if it may have changed. `shim` is that of the running process, if there is one.
-    async fn save(&self, order: &DesiredPlacement, shim: Option<i32>) -> Result<(), SaveError> {
-        let result = self.try_save(order, shim).await.map_err(|failure| SaveError {
-            reason: format!("{NOT_SAVED}{}", failure.reason),
-            ..failure
-        });
-        let unsaved = result.as_ref().err().map(|failure| failure.reason.clone());
-        if *self.checkpoint.unsaved.borrow() != unsaved {
-            if let Some(reason) = &unsaved {
-                tracing::warn!(replica = %self.replica, "{reason}");
+    /// Saves the directory if it has changed. `shims` is `None` after an exit. Returns false if the save has to wait for a pause.
+    async fn save(&self, order: &DesiredPlacement, shims: Option<&Shims>) -> Result<bool, SaveError> {
+        let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
+        loop {
+            match Box::pin(self.try_save(order, shims.cloned())).await {
+                Ok(false) => return Ok(false),
+                Ok(true) => {
+                    self.set_unsaved(None);
+                    return Ok(true);
+                }
+                Err(failure) if failure.is_temporary && began.elapsed() < SAVED_WITHIN => {
+                    sleep(pauses.pause()).await
+                }
+                Err(failure) => {
+                    let reason = format!("{NOT_SAVED}{}", failure.reason);
+                    self.set_unsaved(Some(reason.clone()));
+                    return Err(SaveError { reason, ..failure });
+                }
             }
-            self.checkpoint.unsaved.send_replace(unsaved);
         }
-        result
     }
 
-    async fn try_save(&self, order: &DesiredPlacement, shim: Option<i32>) -> Result<(), SaveError> {
-        self.checkpoint.discard_unsent().await;
+    async fn try_save(&self, order: &DesiredPlacement, shims: Option<Shims>) -> Result<bool, SaveError> {
+        let mut saver = self.checkpoint.saver.clone().lock_owned().await;
         let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
-        let permanent = |reason: String| SaveError {
-            reason,
-            is_temporary: false,
-        };
         let (marker, parent) = blocking(move || {
             let parent = store.parent(&home, replica);
             (Marker::try_read(&parent), parent)
         })
         .await;
-        let marker = marker.map_err(|error| permanent(format!("cannot read its marker: {error}")))?;
+        let marker =
+            marker.map_err(|error| SaveError::permanent(format!("cannot read its marker: {error}")))?;
         // A directory of another epoch has not been taken over yet, and may be superseded.
-        let Some(mut old) = marker.filter(|old| old.dirty && old.epoch == order.epoch && self.is_intact(old))
+        let Some(marker) = marker.filter(|old| old.dirty && old.epoch == order.epoch && self.is_intact(old))
         else {
-            return Ok(());
+            return Ok(true);
         };
-        let dir = parent.join(DIR);
-        let mut snapshot = blocking(move || Snapshot::take(&dir, shim))
-            .await
-            .map_err(permanent)?;
-
-        let (latest, blob) = (self.checkpoint.latest(), snapshot.blob);
-        let is_flushed = latest.is_some_and(|latest| latest.blob == blob) && old.disk_has(latest);
-        let mut flush = snapshot
-            .flush
-            .take()
-            .filter(|_| !is_flushed && self.keeps_through_reboots());
-        // A running program keeps writing, so its directory must stay usable if the power fails just after the commit. The save
-        // after an exit has every write, and a deadline to meet, so it does not wait for the disk.
-        if let Some(flush) = flush.take_if(|_| shim.is_some()) {
-            old = flush_save(flush, &parent, old, blob.id).await;
+        if saver.must_open() {
+            self.open_directory(&mut saver, order.epoch).await?;
         }
-        // The managers keep the replica in this container until they get a save, even one without changes.
-        let saved = self
-            .checkpoint
-            .save_snapshot(order.epoch, snapshot, shim.is_none() || old.inherited)
-            .await;
-        if let Some(flush) = flush.filter(|_| saved.is_err()) {
-            // The disk may have the only copy.
-            old = flush_save(flush, &parent, old, blob.id).await;
-        }
-        let saved = saved.map_err(|problem| SaveError {
-            is_temporary: !problem.is(Code::Fenced) && !problem.is(Code::QuotaExceeded),
-            reason: problem.json()["detail"].as_str().unwrap_or_default().to_owned(),
-        })?;
-        let synced = shim.is_some() && (is_flushed || old.disk_has(Some(saved)));
-        // An unchanged directory is not sent, so an earlier save may still be on its way.
-        if Some(saved) != latest {
-            old.unconfirmed.clear();
-        }
-        let marker = Marker {
-            dirty: shim.is_some(),
-            synced,
-            unconfirmed: old.unconfirmed,
-            flush_failed: old.flush_failed,
-            ..self.marker(order, Some(saved.version))
+        let attempt = Attempt {
+            parent,
+            marker,
+            shims,
+            should_flush: self.keeps_through_reboots(),
         };
-        // With the old marker, the same directory is merely saved again.
-        let _ = blocking(move || marker.write(&parent)).await;
-        Ok(())
+        match saver.needs_archive {
+            true => self.save_archive(order, attempt).await.map(|()| true),
+            false => self.save_changes(saver, attempt).await,
+        }
     }
 }

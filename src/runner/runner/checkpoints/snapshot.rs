@@ -49,11 +49,11 @@ impl Drop for Snapshot {
 }
 
 impl Snapshot {
-    /// Archives `dir` into a new file next to it. The processes below `shim` are stopped during the copy.
+    /// Archives `dir` into a new file next to it. The processes below `shims` are stopped during the copy.
     ///
     /// # Errors
     /// Why it failed, for the replica's reason.
-    pub(super) fn take(dir: &Path, shim: Option<i32>) -> Result<Self, String> {
+    pub(super) fn take(dir: &Path, shims: Option<Vec<i32>>) -> Result<Self, String> {
         let mut snapshot = Self {
             // An earlier copy may still be running, if its save was cancelled.
             path: dir.with_extension(format!("{:016x}.tar", rand::random::<u64>())),
@@ -61,7 +61,7 @@ impl Snapshot {
             chunks: Vec::new(),
             flush: None,
         };
-        let frozen = shim.map(Frozen::new).transpose()?;
+        let frozen = shims.as_deref().map(Frozen::new).transpose()?;
         write(dir, &snapshot.path).map_err(|error| error_chain(&error))?;
         snapshot.flush = Some(Flush::prepare(dir).map_err(|error| format!("cannot open it: {error}"))?);
         drop(frozen);

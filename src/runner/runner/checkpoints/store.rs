@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The state directory itself, in its parent.
-pub(super) const DIR: &str = "state";
+pub(in crate::runner) const DIR: &str = "state";
 
 const OWNER: &str = "owner";
 const CLAIM: &str = "replica";

@@ -27,7 +27,7 @@ pub(in crate::runner) const MOVED: Duration = Duration::from_secs(15);
 /// For an answer. Before it the manager may have to copy the largest blob to another one, over a slow way.
 const ANSWER: Duration = Duration::from_secs(150);
 
-fn failed(error: impl std::error::Error + 'static) -> CallResponse {
+pub(in crate::runner) fn failed(error: impl std::error::Error + 'static) -> CallResponse {
     CallResponse::Failed(error_chain(&error))
 }
 
@@ -38,7 +38,7 @@ pub(in crate::runner) async fn hear(stream: &mut Stream) -> Result<CallResponse,
 }
 
 /// The offset of the bytes that are to follow; any other answer is the last one.
-async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
+pub(in crate::runner) async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
     match hear(stream).await? {
         CallResponse::Bytes { offset } => Ok(offset),
         last => Err(last),
@@ -48,12 +48,33 @@ async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut part = vec![0; 256 << 10];
     while let read @ 1.. = timeout(MOVED, from.read(&mut part)).await?? {
-        // Smaller writes keep a slow link within the timeout.
-        for piece in part[..read].chunks(64 << 10) {
-            timeout(MOVED, to.write_all(piece)).await??;
-        }
+        write_all(&mut to, &part[..read]).await?;
     }
     Ok(())
+}
+
+pub(in crate::runner) async fn write_all(mut to: impl AsyncWrite + Unpin, bytes: &[u8]) -> io::Result<()> {
+    // Smaller writes keep a slow link within the timeout.
+    for piece in bytes.chunks(64 << 10) {
+        timeout(MOVED, to.write_all(piece)).await??;
+    }
+    Ok(())
+}
+
+/// Sends a list of chunks, and returns for each whether the manager needs it. Any other response is the last one.
+pub(in crate::runner) async fn offer_chunks(
+    stream: &mut Stream,
+    chunks: &[Blob],
+) -> Result<Vec<bool>, CallResponse> {
+    let listed = timeout(MOVED, wire::write_frame(stream, chunks, MAX_CHUNK_LIST_BYTES)).await;
+    listed.map_err(failed)?.map_err(failed)?;
+    let bitmap = match hear(stream).await? {
+        CallResponse::MissingChunks(bitmap) => bitmap,
+        last => return Err(last),
+    };
+    Ok((0..chunks.len())
+        .map(|at| bitmap.get(at / 8).is_some_and(|bits| bits & (1 << (at % 8)) != 0))
+        .collect())
 }
 
 /// Makes a call that saves the file at `path`, and gives its last answer, and whether it failed in a way that may have saved
@@ -85,23 +106,10 @@ pub(in crate::runner) async fn send_chunks(
     let sent = async {
         let (mut stream, _place) = uplink.call(call).await.map_err(CallResponse::Failed)?;
         let mut file = File::open(path).await.map_err(failed)?;
-        let listed = timeout(
-            MOVED,
-            wire::write_frame(&mut stream, chunks, MAX_CHUNK_LIST_BYTES),
-        )
-        .await;
-        listed.map_err(failed)?.map_err(failed)?;
         admitted = true;
-        let missing = match hear(&mut stream).await? {
-            CallResponse::MissingChunks(bitmap) => bitmap,
-            last => return Ok(last),
-        };
         let mut offset = 0;
-        for (at, chunk) in chunks.iter().enumerate() {
-            if missing
-                .get(at / 8)
-                .is_some_and(|bits| bits & (1 << (at % 8)) != 0)
-            {
+        for (chunk, is_missing) in chunks.iter().zip(offer_chunks(&mut stream, chunks).await?) {
+            if is_missing {
                 file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
                 copy((&mut file).take(chunk.bytes), &mut stream)
                     .await

@@ -103,6 +103,7 @@ fn send_ahead(to: &mut IncomingList, list: &[Assignment], version: Revision, ext
     )
     .unwrap();
     let checkpoint = Checkpoint {
+        incremental: false,
         version,
         blob: Blob {
             id: BlobId([0; 32]),

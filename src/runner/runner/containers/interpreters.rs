@@ -139,6 +139,7 @@ fn launch(program: &Path, args: &[&str], dir: &Path, path: &OsString, boot: u64)
         mark: Mark::of_look(boot),
         options: exec::Options::default(),
         fence: None,
+        shims: Default::default(),
     }
 }
 

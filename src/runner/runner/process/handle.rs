@@ -42,6 +42,7 @@ use super::{
     exec::{self, Options},
     shim::{END_ALL, control::Request, signals::os_signal},
     shim_link::{self, NewTether},
+    shims::{Membership, Shims},
     stray::{self, Mark},
 };
 use crate::{
@@ -72,6 +73,8 @@ pub(in crate::runner) struct Launch {
     pub options: Options,
     /// For an exclusive agent: what ends it with its lease.
     pub fence: Option<Fence>,
+    /// The set that the new shim joins, so that a save can pause its processes.
+    pub shims: Shims,
 }
 
 impl std::fmt::Debug for Launch {
@@ -252,6 +255,7 @@ fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process>
         sockets,
         pid,
         mark: launch.mark,
+        membership: Some(launch.shims.add(pid)),
         // Here, and not by whoever asked, whom the runtime may keep waiting.
         post: launch.fence.map(|fence| fence.guard(pid)),
         jobs: None,
@@ -283,6 +287,7 @@ pub(in crate::runner) struct Process {
     pid: i32,
     mark: Mark,
     post: Option<FenceGuard>,
+    membership: Option<Membership>,
     /// Who is told that nobody waits for it any more.
     jobs: Option<mpsc::Sender<Job>>,
 }
@@ -303,8 +308,14 @@ impl Process {
             pid,
             mark,
             post: None,
+            membership: None,
             jobs: None,
         })
+    }
+
+    /// Adds a shim that was taken up to its agent's set.
+    pub(in crate::runner) fn join(&mut self, shims: &Shims) {
+        self.membership = Some(shims.add(self.pid));
     }
 
     /// Its pipes, once.
@@ -362,7 +373,7 @@ impl Process {
     /// When the system can't tell how it ended.
     pub(in crate::runner) async fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.keeper_ended().await;
-        self.post = None;
+        (self.post, self.membership) = (None, None);
         // A shim that ended by itself left nothing; one that was killed may have. Beside an agent commands may run, too.
         if self.tether.is_none() && status.as_ref().is_ok_and(|status| status.code().is_some()) {
             return status;

@@ -7,5 +7,6 @@ pub(super) mod output;
 pub(super) mod program;
 pub(super) mod shim;
 pub(super) mod shim_link;
+pub(super) mod shims;
 mod start_errors;
 pub(super) mod stray;

@@ -88,6 +88,7 @@ impl Inherited {
             mark,
             options,
             fence: None,
+            shims: Default::default(),
         }
     }
 

@@ -234,7 +234,9 @@ impl State {
             Command::Agent(A::SetDesired { id, .. } | A::Change { id, .. }) => {
                 self.agent(*id).map(|agent| agent.spec.name.clone())
             }
-            Command::Checkpoint(K::Put { replica, .. } | K::Remove { replica, .. })
+            Command::Checkpoint(
+                K::Put { replica, .. } | K::PutArchive { replica, .. } | K::Remove { replica, .. },
+            )
             | Command::Migration(M::Begin(Move { replica, .. })) => {
                 self.agent(replica.agent).map(|agent| agent.spec.name.clone())
             }

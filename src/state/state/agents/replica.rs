@@ -62,7 +62,7 @@ impl State {
     }
 
     /// Gives an agent a new version.
-    pub(super) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
+    pub(in crate::state) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
         let agent = self.agents.get_mut(&id)?;
         self.written
             .agents

@@ -8,11 +8,21 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use super::saves::Chain;
 use crate::{
     command::{CheckpointCommand, Outcome, Precondition, Rejection, Stored, Writer},
-    model::{Agent, AgentId, Blob, BlobId, Checkpoint, Desired, ObjectKind, ReplicaId, Revision},
+    model::{
+        Agent, AgentId, Blob, BlobId, Checkpoint, Desired, ObjectKind, ReplicaId, Revision, save::Segment,
+    },
     state::{Decision, Index, State},
 };
+
+/// Where a checkpoint's data is.
+pub(super) enum Content {
+    Blob,
+    Chunks(Arc<[Blob]>),
+    Chain(Arc<Chain>),
+}
 
 impl State {
     pub(in crate::state) fn decide_checkpoint(&mut self, command: &CheckpointCommand) -> Decision {
@@ -29,14 +39,26 @@ impl State {
                 replica,
                 writer,
                 chunks,
-            } => self.stage_chunks(*replica, *writer, chunks),
+            } => self.stage_chunks(*replica, Some(*writer), chunks, false),
+            CheckpointCommand::StageArchive {
+                replica,
+                chunk,
+                is_first,
+            } => self.stage_chunks(*replica, None, &[*chunk], *is_first),
+            CheckpointCommand::PutArchive {
+                replica,
+                blob,
+                chunks,
+                condition,
+            } => self.put_directory(*replica, None, (*blob, chunks), condition),
+            CheckpointCommand::Save(command) => self.decide_save(command),
             CheckpointCommand::PutDirectory {
                 replica,
                 writer,
                 blob,
                 chunks,
                 condition,
-            } => self.put_directory(*replica, *writer, (*blob, chunks), condition),
+            } => self.put_directory(*replica, Some(*writer), (*blob, chunks), condition),
             CheckpointCommand::Collect { before } => {
                 self.collected = self.collected.max(self.revision.min(*before));
                 Ok(Outcome::Done)
@@ -68,7 +90,12 @@ impl State {
             // The operator's later choice wins.
             self.take_restore(replica);
         }
-        let saved = self.add_checkpoint(replica, writer.map_or(0, |writer| writer.epoch), blob, None);
+        let saved = self.add_checkpoint(
+            replica,
+            writer.map_or(0, |writer| writer.epoch),
+            blob,
+            Content::Blob,
+        );
         self.evict_bundles_over(quota);
         Ok(saved)
     }
@@ -92,27 +119,32 @@ impl State {
         same.map(Some).ok_or(rejection)
     }
 
-    /// Makes a blob, or an archive in these chunks, the latest checkpoint.
+    /// Adds the latest checkpoint.
     pub(super) fn add_checkpoint(
         &mut self,
         replica: ReplicaId,
         epoch: Revision,
         blob: Blob,
-        chunks: Option<&[Blob]>,
+        content: Content,
     ) -> Outcome {
         let saved = Checkpoint {
             version: self.revision,
             blob,
             epoch,
             at: self.now,
+            incremental: matches!(content, Content::Chain(_)),
         };
         let kept = self.outliving_next(replica).into_iter().chain([saved]).collect();
         self.change_blobs_of(replica, |state| {
-            if let Some(chunks) = chunks {
-                state.chunks.insert((replica, saved.version), chunks.into());
+            match content {
+                Content::Blob => {}
+                Content::Chunks(chunks) => drop(state.chunks.insert((replica, saved.version), chunks)),
+                Content::Chain(chain) => drop(state.saves_mut(replica).chains.insert(saved.version, chain)),
             }
             state.set_checkpoints(replica, kept);
         });
+        // An operator has chosen this data, or its writer does not report its last save.
+        self.set_writing(replica, false);
         Outcome::CheckpointSaved(saved)
     }
 
@@ -196,12 +228,14 @@ impl State {
 
     /// The checkpoints of a replica that stay when the next one comes.
     fn outliving_next(&self, replica: ReplicaId) -> Vec<Checkpoint> {
+        self.outliving(replica, self.checkpoints(replica))
+    }
+
+    /// Those of `all` that stay when another checkpoint follows them.
+    pub(super) fn outliving(&self, replica: ReplicaId, all: &[Checkpoint]) -> Vec<Checkpoint> {
         let agent = self.agents.get(&replica.agent);
         let policy = agent.and_then(|agent| agent.spec.checkpoint).unwrap_or_default();
-        let (all, age) = (
-            self.checkpoints(replica),
-            Duration::from_secs(policy.keep_seconds.into()),
-        );
+        let age = Duration::from_secs(policy.keep_seconds.into());
         let too_old = all.partition_point(|one| !age.is_zero() && self.now.since(one.at) > age);
         let too_many = (all.len() + 1).saturating_sub(policy.keep.max(1) as usize);
         let kept = all.iter().enumerate().filter(|(at, one)| {
@@ -231,16 +265,19 @@ impl State {
 
     /// Changes a replica's checkpoints or chunks, and updates the index of blobs.
     pub(super) fn change_blobs_of(&mut self, replica: ReplicaId, change: impl FnOnce(&mut Self)) {
-        let before = self.blobs_of(replica);
+        let (before, had) = (self.blobs_of(replica), self.segments_of(replica));
         change(self);
-        let after = self.blobs_of(replica);
-        self.count_data(replica.agent, weight_of(&before), weight_of(&after));
+        let (after, has) = (self.blobs_of(replica), self.segments_of(replica));
+        self.count_data(replica.agent, weight_of(&before, &had), weight_of(&after, &has));
+        has.difference(&had).for_each(|new| self.index.note_segment(*new));
+        had.difference(&has)
+            .for_each(|old| self.index.forget_segment(*old));
         after.into_iter().for_each(|blob| self.index.note_blob(blob));
         before.into_iter().for_each(|blob| self.index.forget_blob(blob));
     }
 
-    /// Sets a replica's checkpoints, and drops all chunks that they do not need.
-    fn set_checkpoints(&mut self, replica: ReplicaId, kept: Arc<[Checkpoint]>) {
+    /// Sets a replica's checkpoints, and drops all chunks and segments that they do not need.
+    pub(super) fn set_checkpoints(&mut self, replica: ReplicaId, kept: Arc<[Checkpoint]>) {
         // With another latest checkpoint, an unsaved directory has been saved or superseded.
         if kept.last().copied() != self.checkpoint(replica) && self.unsaved.contains_key(&replica) {
             self.unsaved.remove(&replica);
@@ -250,6 +287,7 @@ impl State {
         for version in dropped.collect::<Vec<_>>() {
             self.chunks.remove(&(replica, version));
         }
+        self.retain_chains(replica, &kept);
         if kept.is_empty() {
             self.checkpoints.remove(&replica);
         } else {
@@ -260,6 +298,7 @@ impl State {
     /// Forgets the checkpoints of an agent that is gone.
     pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
         self.drop_unsaved(agent);
+        self.drop_directories(agent);
         self.restore_points.remove(&agent);
         self.set_restores(agent, Vec::new());
         for replica in self.replicas_with_blobs(agent) {
@@ -270,7 +309,9 @@ impl State {
     /// The size of an agent's checkpoints and of its unfinished saves.
     pub(in crate::state) fn checkpoint_bytes(&self, agent: AgentId) -> u64 {
         let replicas = self.replicas_with_blobs(agent).into_iter();
-        replicas.map(|replica| weight_of(&self.blobs_of(replica))).sum()
+        replicas
+            .map(|replica| weight_of(&self.blobs_of(replica), &self.segments_of(replica)))
+            .sum()
     }
 
     fn replicas_with_blobs(&self, agent: AgentId) -> BTreeSet<ReplicaId> {
@@ -321,8 +362,9 @@ impl State {
     }
 }
 
-fn weight_of(blobs: &[Blob]) -> u64 {
-    blobs.iter().map(|blob| blob.weight()).sum()
+fn weight_of(blobs: &[Blob], segments: &BTreeSet<Segment>) -> u64 {
+    let segments = segments.iter().map(|segment| segment.weight());
+    blobs.iter().map(|blob| blob.weight()).chain(segments).sum()
 }
 
 fn no_replica(replica: ReplicaId) -> Rejection {

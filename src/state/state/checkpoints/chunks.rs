@@ -5,9 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use super::checkpoint::Content;
 use crate::{
     command::{Outcome, Precondition, Rejection, Stored, Writer},
-    model::{Agent, AgentSpec, Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision},
+    model::{
+        Agent, AgentSpec, Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision,
+        save::MAX_SAVE_ARCHIVE_BYTES,
+    },
     state::{Decision, State},
 };
 
@@ -15,8 +19,14 @@ use crate::{
 const STAGED: Revision = 0;
 
 impl State {
-    pub(super) fn stage_chunks(&mut self, replica: ReplicaId, writer: Writer, chunks: &[Stored]) -> Decision {
-        self.may_save(replica, Some(writer))?;
+    pub(super) fn stage_chunks(
+        &mut self,
+        replica: ReplicaId,
+        writer: Option<Writer>,
+        chunks: &[Stored],
+        is_first: bool,
+    ) -> Decision {
+        self.may_save(replica, writer)?;
         let bytes = chunks.iter().map(|stored| stored.blob.weight()).sum();
         for stored in chunks {
             if stored.as_of < self.collected {
@@ -27,10 +37,18 @@ impl State {
             self.room_for_blobs(bytes, stored.quota)?;
         }
         let earlier = self.chunks.get(&(replica, STAGED)).cloned().unwrap_or_default();
+        let earlier_bytes = earlier.iter().map(|one| one.bytes).sum::<u64>();
+        if let Some(agent) = self.agent(replica.agent).filter(|_| writer.is_none()) {
+            self.check_blob_quota(&agent.spec.name, 0, bytes)?;
+        }
         // No single save is this large, so the earlier chunks are left over from failed ones.
-        let is_full = earlier.len() > MAX_CHUNKS
-            || earlier.iter().map(|one| one.bytes).sum::<u64>() > 2 * MAX_STATE_DIR_BYTES;
-        let earlier = earlier.iter().copied().filter(|_| !is_full);
+        let max_bytes = if self.is_v4() {
+            MAX_SAVE_ARCHIVE_BYTES
+        } else {
+            2 * MAX_STATE_DIR_BYTES
+        };
+        let is_full = earlier.len() > MAX_CHUNKS || earlier_bytes > max_bytes;
+        let earlier = earlier.iter().copied().filter(|_| !is_full && !is_first);
         let staged = earlier.chain(chunks.iter().map(|stored| stored.blob)).collect();
         for stored in chunks {
             self.lost_blobs.remove(&stored.blob.id);
@@ -47,11 +65,11 @@ impl State {
     pub(super) fn put_directory(
         &mut self,
         replica: ReplicaId,
-        writer: Writer,
+        writer: Option<Writer>,
         (blob, chunks): (Blob, &[Blob]),
         condition: &Precondition,
     ) -> Decision {
-        if let Some(saved) = self.check_put(replica, Some(writer), blob, condition)? {
+        if let Some(saved) = self.check_put(replica, writer, blob, condition)? {
             return Ok(Outcome::CheckpointSaved(saved));
         }
         let known = self.chunks_of(replica);
@@ -65,7 +83,22 @@ impl State {
                 "the chunks do not add up to the archive".into(),
             ));
         }
-        Ok(self.add_checkpoint(replica, writer.epoch, blob, Some(chunks)))
+        if writer.is_none() {
+            // The operator's later choice wins.
+            self.take_restore(replica);
+        }
+        let epoch = writer.map_or(0, |writer| writer.epoch);
+        Ok(self.add_checkpoint(replica, epoch, blob, Content::Chunks(chunks.into())))
+    }
+
+    pub(super) fn has_staged_chunks(&self, replica: ReplicaId) -> bool {
+        self.chunks.contains_key(&(replica, STAGED))
+    }
+
+    pub(super) fn content_of(&self, replica: ReplicaId, version: Revision) -> Content {
+        let chunks = self.chunks.get(&(replica, version)).cloned().map(Content::Chunks);
+        let chain = self.chain(replica, version).cloned().map(Content::Chain);
+        chunks.or(chain).unwrap_or(Content::Blob)
     }
 
     /// Rejects a spec that would unpack, as a state directory, a checkpoint that the agent has saved through its local API.
@@ -76,8 +109,9 @@ impl State {
         let mut latest = self
             .checkpoints_of(known.id)
             .filter_map(|(replica, all)| Some((replica, all.last()?)));
-        let plain = latest
-            .find(|(replica, one)| one.epoch != 0 && !self.chunks.contains_key(&(*replica, one.version)));
+        let plain = latest.find(|(replica, one)| {
+            one.epoch != 0 && matches!(self.content_of(*replica, one.version), Content::Blob)
+        });
         let name = &spec.name;
         plain.map_or(Ok(()), |(_, one)| {
             Err(Rejection::Busy(format!(
@@ -110,7 +144,7 @@ impl State {
     ) -> impl Iterator<Item = Blob> {
         let whole = checkpoints
             .iter()
-            .filter(move |one| !self.chunks.contains_key(&(replica, one.version)));
+            .filter(move |one| matches!(self.content_of(replica, one.version), Content::Blob));
         whole.map(|one| one.blob)
     }
 
@@ -120,9 +154,12 @@ impl State {
         whole.chain(self.chunks_of(replica)).collect()
     }
 
-    /// The blobs that hold a checkpoint's bytes, in order.
+    /// The blobs that hold a checkpoint's bytes, in order. For an incremental save, the blobs that have its segments.
     pub fn parts_of(&self, replica: ReplicaId, checkpoint: &Checkpoint) -> Vec<Blob> {
-        let chunks = self.chunks.get(&(replica, checkpoint.version));
-        chunks.map_or_else(|| vec![checkpoint.blob], |chunks| chunks.to_vec())
+        match self.content_of(replica, checkpoint.version) {
+            Content::Blob => vec![checkpoint.blob],
+            Content::Chunks(chunks) => chunks.to_vec(),
+            Content::Chain(chain) => chain.segments(Revision::MAX).map(|one| one.blob).collect(),
+        }
     }
 }

@@ -3,6 +3,9 @@
 
 mod checkpoint;
 mod chunks;
+pub(super) mod folds;
+pub(super) mod going_back;
 mod lost_blobs;
 pub(super) mod restore_points;
+pub(super) mod saves;
 mod unsaved;

@@ -169,8 +169,7 @@ impl State {
     /// Carries out the pending restore of a replica whose epoch begins. The new version supersedes any directory in a container.
     pub(super) fn restore_checkpoint(&mut self, replica: ReplicaId) {
         if let Some(wanted) = self.take_restore(replica) {
-            let chunks = self.chunks.get(&(replica, wanted.version)).cloned();
-            self.add_checkpoint(replica, 0, wanted.blob, chunks.as_deref());
+            self.add_checkpoint(replica, 0, wanted.blob, self.content_of(replica, wanted.version));
         }
     }
 }

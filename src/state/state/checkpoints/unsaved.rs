@@ -49,7 +49,7 @@ impl State {
         }
     }
 
-    fn report_loss(&mut self, replica: ReplicaId, what: &str) {
+    pub(super) fn report_loss(&mut self, replica: ReplicaId, what: &str) {
         let name = self
             .agents
             .get(&replica.agent)

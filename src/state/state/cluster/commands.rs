@@ -158,6 +158,12 @@ impl State {
         self.cluster_version >= 3
     }
 
+    /// Whether the rules of cluster version 4 apply; see [`Self::is_v2`].
+    #[doc(hidden)]
+    pub fn is_v4(&self) -> bool {
+        self.cluster_version >= 4
+    }
+
     /// The id the next manager gets.
     pub fn next_manager(&self) -> ManagerId {
         self.next_manager

@@ -1,7 +1,7 @@
 //! How full the limits on stored data are. Health, metrics and the dashboard all warn from this list.
 
 use crate::{
-    model::{MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, hub::MailboxId},
+    model::{MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, hub::MailboxId, save::MAX_SAVE_BYTES},
     state::{MAX_HUB_BYTES, MAX_KEY_MEMORY, State, bundles::MAX_BUNDLES},
 };
 
@@ -171,6 +171,9 @@ impl State {
             let (spec, bytes) = (&self.agents.get(&replica.agent)?.spec, all.last()?.blob.bytes);
             let owner = Owner::Replica(&spec.name, replica.ordinal);
             (replica.ordinal <= spec.replicas).then(|| match spec.has_state_dir() {
+                true if self.needs_runner_0_4(*replica) => {
+                    owner.uses(Limit::StateDirectory, bytes, MAX_SAVE_BYTES)
+                }
                 true => owner.uses(Limit::StateDirectory, bytes, MAX_STATE_DIR_BYTES),
                 false => owner.uses(Limit::Checkpoint, bytes, MAX_BLOB_BYTES),
             })

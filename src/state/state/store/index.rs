@@ -123,6 +123,9 @@ impl State {
             self.blobs_of(*replica)
                 .into_iter()
                 .for_each(|blob| index.note_blob(blob));
+            self.segments_of(*replica)
+                .into_iter()
+                .for_each(|one| index.note_segment(one));
         }
         let parts = self.bundles.values().flat_map(|bundle| &bundle.parts);
         parts.for_each(|part| index.note_blob(*part));

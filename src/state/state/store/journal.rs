@@ -69,6 +69,13 @@ impl State {
         }
         if !before.checkpoints.ptr_eq(&self.checkpoints) {
             for replica in differing(&before.checkpoints, &self.checkpoints) {
+                // These come twice a second. Their writer knows them, and any other placement changes before it needs one.
+                if self
+                    .checkpoint(replica)
+                    .is_some_and(|one| one.incremental && one.epoch != 0)
+                {
+                    continue;
+                }
                 let placed = self.placements_of_replica(replica);
                 affected.extend(placed.map(|one| (one.container, one.id)));
             }

@@ -87,9 +87,11 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
         | Type::CertificateRenewalFailed => (Warning, Cluster),
         Type::EngineUnreachable => (Warning, Engine),
         Type::PoolFailing => (Warning, Pool),
-        Type::AgentUnschedulable | Type::AgentRestarted | Type::RolloutStalled | Type::AgentNearLimit => {
-            (Warning, Agent)
-        }
+        Type::StateWentBack
+        | Type::AgentUnschedulable
+        | Type::AgentRestarted
+        | Type::RolloutStalled
+        | Type::AgentNearLimit => (Warning, Agent),
         Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck | Type::StateSetAside => {
             (Warning, Container)
         }
@@ -284,6 +286,17 @@ impl Findings {
     fn check_scope(&mut self, state: &State, scope: &Scope, digests: &Digests, output: Output) {
         for (name, problem) in describe_unsaved(state).filter(|(name, _)| scope.covers(name)) {
             self.add(Type::StateNotSaved, || Detail::of(name, problem));
+        }
+        for (replica, went_back) in state.recently_went_back(SystemTime::now().into()) {
+            if let Some(agent) = state
+                .agent(replica.agent)
+                .filter(|one| scope.covers(&one.spec.name))
+            {
+                let reason = || format!("replica {} {}", replica.ordinal, went_back.describe());
+                self.add(Type::StateWentBack, || {
+                    Detail::of(&agent.spec.name, reason()).since(went_back.at)
+                });
+            }
         }
         self.check_agents(state, scope, digests, output);
         self.check_rollouts(state, scope, digests, output);

@@ -223,7 +223,11 @@ impl State {
                 replica,
                 writer: None,
                 ..
-            } => found(is_own(replica.agent), ObjectKind::Agent, replica),
+            }
+            | CheckpointCommand::StageArchive { replica, .. }
+            | CheckpointCommand::PutArchive { replica, .. } => {
+                found(is_own(replica.agent), ObjectKind::Agent, replica)
+            }
             CheckpointCommand::Remove { replica, version } => {
                 found(is_own(replica.agent), ObjectKind::Checkpoint, version)
             }
@@ -231,6 +235,7 @@ impl State {
             | CheckpointCommand::Collect { .. }
             | CheckpointCommand::RecordLosses { .. }
             | CheckpointCommand::StageChunks { .. }
+            | CheckpointCommand::Save(_)
             | CheckpointCommand::PutDirectory { .. } => cluster_wide(),
         }
     }

@@ -40,6 +40,7 @@ impl fmt::Display for FilterFailure<'_> {
                 f.write_str("belongs to a pool, and is reserved for another namespace's agents")
             }
             Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
+            Self::RunnerBefore04 => f.write_str("has a runner older than 0.4, which cannot read its saves"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
                 f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
@@ -91,7 +92,9 @@ impl FilterFailure<'_> {
                 "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
             }
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
-            Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
+            Self::OldRunner | Self::RunnerBefore03 | Self::RunnerBefore04 => {
+                "upgrade the runner in one of them"
+            }
         }
     }
 
@@ -129,6 +132,7 @@ impl FilterFailure<'_> {
             }
             Self::OtherNamespace => format!("{n} {is} reserved for another namespace"),
             Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
+            Self::RunnerBefore04 => format!("{n} {has} a runner older than 0.4, which cannot read its saves"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {
                 format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")

@@ -16,7 +16,7 @@ use serde::Serialize;
 pub use super::topology_counts::TopologyCounts;
 use crate::{
     model::{
-        Agent, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
+        Agent, AgentId, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
         HealthStatus, Name, Namespace, Readiness, ReplicaId, Resources,
     },
     state::State,
@@ -135,6 +135,8 @@ pub enum FilterFailure<'a> {
     },
     /// A pool created the container, and it has been used by another namespace, or by agents outside the agent's namespace.
     OtherNamespace,
+    /// The container's runner cannot read the format of the agent's saves.
+    RunnerBefore04,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -145,6 +147,8 @@ pub struct FeasibilityChecker<'a> {
     shunned: Vec<TopologyCounts<'a>>,
     /// The container that has the replica's unsaved state directory.
     tie: Option<ContainerId>,
+    agent: AgentId,
+    replica: Option<ReplicaId>,
     service: Option<String>,
     awaited: Option<&'a Dependency>,
     /// The agent's replicas by engine, while the next one waits for a container on a further engine.
@@ -165,6 +169,8 @@ impl<'a> FeasibilityChecker<'a> {
             spec,
             shunned,
             tie: None,
+            agent: agent.id,
+            replica: None,
             service,
             awaited: state.unmet_dependency(agent),
             namespace: state.namespace_of(&spec.name).map(|one| &**one),
@@ -177,7 +183,11 @@ impl<'a> FeasibilityChecker<'a> {
     /// Also applies what restricts one replica of the agent.
     pub(crate) fn for_replica(self, replica: ReplicaId) -> Self {
         let tie = self.state.tie(replica).map(|container| container.id);
-        Self { tie, ..self }
+        Self {
+            tie,
+            replica: Some(replica),
+            ..self
+        }
     }
 
     /// Whether one more replica may be placed there: the whole pipeline.
@@ -214,11 +224,22 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.needs_runner_0_3() && !capabilities.is_0_3_or_later() {
             return Err(FilterFailure::RunnerBefore03);
         }
+        if !capabilities.is_0_4_or_later() && self.needs_runner_0_4() {
+            return Err(FilterFailure::RunnerBefore04);
+        }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)?;
         match &self.crowded {
             Some(replicas) if replicas.near(offer.container) > 0 => Err(FilterFailure::SameEngine),
             _ => self.tenant(offer.container),
+        }
+    }
+
+    /// Without a particular replica, the saves of all count.
+    fn needs_runner_0_4(&self) -> bool {
+        match self.replica {
+            Some(replica) => self.state.needs_runner_0_4(replica),
+            None => self.state.has_new_saves(self.agent),
         }
     }
 

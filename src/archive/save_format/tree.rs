@@ -1,0 +1,163 @@
+//! The entries of a save, and their totals.
+
+use std::{collections::BTreeMap, ops::Bound, path::Path, sync::Arc};
+
+use bytes::Bytes;
+
+use super::export;
+use crate::model::save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES, MAX_SAVE_NAMES_BYTES};
+
+/// The size of all but the last block of a file. Databases write pages of 4 to 16 KiB, and 10 GiB need 20 MiB of hashes.
+pub const BLOCK_BYTES: usize = 16 << 10;
+
+/// The BLAKE3 hash of a block. Whole files are hashed while their program is paused, and SHA-256 is several times slower.
+pub type BlockId = [u8; 32];
+
+/// Stands for a block of zeros, which is not stored.
+pub const HOLE: BlockId = [0; 32];
+
+/// The id of a block.
+pub fn block_id(block: &[u8]) -> BlockId {
+    static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+    if ZEROS.starts_with(block) {
+        HOLE
+    } else {
+        blake3::hash(block).into()
+    }
+}
+
+/// One entry of a directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Entry {
+    Directory { mode: u32 },
+    File(File),
+    Link { target: Bytes },
+}
+
+/// A regular file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct File {
+    pub mode: u32,
+    /// In seconds since the Unix epoch.
+    pub modified: u64,
+    pub size: u64,
+    pub blocks: Vec<BlockId>,
+}
+
+impl Entry {
+    /// The size of a file; zero for any other entry.
+    pub fn size(&self) -> u64 {
+        if let Self::File(file) = self { file.size } else { 0 }
+    }
+
+    /// The blocks of a file; none for any other entry.
+    pub fn blocks(&self) -> &[BlockId] {
+        if let Self::File(file) = self {
+            &file.blocks
+        } else {
+            &[]
+        }
+    }
+
+    pub(super) fn target(&self) -> &[u8] {
+        if let Self::Link { target } = self {
+            target
+        } else {
+            &[]
+        }
+    }
+}
+
+/// What counts towards the limits of a save.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub bytes: u64,
+    pub entries: usize,
+    pub names: usize,
+}
+
+impl Totals {
+    /// Whether they are within the limits.
+    pub fn fit(self) -> bool {
+        self.fit_times(1)
+    }
+
+    /// Whether they are within twice the limits. While a tree changes, a renamed entry may be in it under both names.
+    pub fn fit_during_change(self) -> bool {
+        self.fit_times(2)
+    }
+
+    fn fit_times(self, factor: usize) -> bool {
+        self.bytes <= factor as u64 * MAX_SAVE_BYTES
+            && self.entries <= factor * MAX_SAVE_ENTRIES
+            && self.names <= factor * MAX_SAVE_NAMES_BYTES
+    }
+}
+
+/// The entries of a directory, by their relative paths. A directory sorts directly before its contents.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tree {
+    entries: BTreeMap<Arc<Path>, Entry>,
+    totals: Totals,
+    archived: u64,
+}
+
+impl Tree {
+    pub fn get(&self, path: &Path) -> Option<&Entry> {
+        self.entries.get(path)
+    }
+
+    /// Sets or removes one entry, and returns the previous one. The contents of a directory are not affected.
+    pub fn set(&mut self, path: Arc<Path>, entry: Option<Entry>) -> Option<Entry> {
+        let name = path.as_os_str().len();
+        let old = match entry {
+            Some(new) => {
+                self.totals.bytes += new.size();
+                self.totals.names += name + new.target().len();
+                self.archived += export::archived_bytes(name, &new);
+                self.entries.insert(path, new)
+            }
+            None => self.entries.remove(&path),
+        };
+        if let Some(old) = &old {
+            self.totals.bytes -= old.size();
+            self.totals.names -= name + old.target().len();
+            self.archived -= export::archived_bytes(name, old);
+        }
+        self.totals.entries = self.entries.len();
+        old
+    }
+
+    pub(super) fn blocks_mut(&mut self, path: &Path) -> Option<(&mut Vec<BlockId>, u64)> {
+        match self.entries.get_mut(path)? {
+            Entry::File(file) => Some((&mut file.blocks, file.size)),
+            _ => None,
+        }
+    }
+
+    /// The entries that sort after `path`. With an empty path, all of them.
+    pub fn after(&self, path: &Path) -> std::collections::btree_map::Range<'_, Arc<Path>, Entry> {
+        self.entries
+            .range::<Path, _>((Bound::Excluded(path), Bound::Unbounded))
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = (&Arc<Path>, &Entry)> {
+        self.entries.iter()
+    }
+
+    /// The paths of everything in a directory, at any depth.
+    pub fn below(&self, dir: &Path) -> impl Iterator<Item = &Arc<Path>> {
+        self.after(dir)
+            .map(|(path, _)| path)
+            .take_while(move |path| path.starts_with(dir))
+    }
+
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// The size of the tree's [`Export`](super::Export).
+    pub fn archive_bytes(&self) -> u64 {
+        self.archived + export::TRAILER_BYTES as u64
+    }
+}

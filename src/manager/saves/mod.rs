@@ -1,0 +1,19 @@
+//! The managers' part in the incremental saves of state directories.
+//!
+//! ```text
+//!  runners ──small deltas──> batch: one blob for many replicas ──┐
+//!     └──────large deltas──> blobs of their own ─────────────────┴─> chain ──> fold (leader): blobs of one replica
+//!                                                                      └─────> restores, and downloads as tar archives
+//! ```
+//!
+//! The leader folds, and not the runner, so that the last deltas of a stopped replica or a dead machine are folded too.
+//! `save_format` has the format, and `session` the runners' calls.
+
+mod batch;
+mod download;
+mod fold;
+mod source;
+mod upload;
+
+pub(crate) use self::{batch::Batcher, source::StoredSave};
+pub use self::{download::Downloads, fold::fold_forever, upload::Uploads};

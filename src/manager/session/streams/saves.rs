@@ -1,0 +1,217 @@
+//! A runner's calls for the incremental saves of a state directory: opens it, saves its changes, and reads a save.
+
+use std::time::{Duration, SystemTime};
+
+use metrics::{counter, histogram};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::{Instant, timeout},
+};
+
+use super::{
+    calls::{CallResult, SILENT, failed, refused, replica_of, say},
+    directory,
+};
+use crate::{
+    blobs::PART,
+    command::{NewSave, Rejection, SaveCommand, Writer},
+    consensus::DEADLINE,
+    model::{
+        CallResponse, PlacementId, ReplicaId, Revision, Timestamp,
+        save::{
+            MAX_BATCHED_BYTES, MAX_SAVE_ARCHIVE_BYTES, MAX_SAVE_FRAME_BYTES, MAX_SEGMENT_BYTES, SaveHeader,
+            Segment,
+        },
+        text::sanitize,
+    },
+    save_format::Source,
+    saves::StoredSave,
+    session::{Core, access::proposer::RunnerProposer},
+    state::State,
+    telemetry::{SAVE_BYTES, SAVE_LAG, SAVE_MISSED},
+    wire::{self, streams::Stream},
+};
+
+/// How long a reader may take to receive a response, or to send its next request.
+const READER_IDLE: Duration = Duration::from_secs(120);
+
+pub(super) async fn open(
+    core: &Core,
+    author: &RunnerProposer,
+    writer: Writer,
+    restore: Option<u64>,
+) -> CallResult {
+    if !core.consensus.objects().is_v4() {
+        return Err(CallResponse::NeedsArchive);
+    }
+    let state = core.consensus.read().await.map_err(failed)?;
+    let replica = replica_of(&state, author, writer.placement)?;
+    state.may_save(replica, Some(writer)).map_err(refused)?;
+    if !state.is_directory_open(replica, restore) {
+        let reply = author
+            .propose(
+                SaveCommand::Open {
+                    replica,
+                    writer,
+                    restore,
+                }
+                .into(),
+            )
+            .await;
+        reply.map_err(failed)?.result.map_err(refused)?;
+    }
+    Err(opened(&state, replica))
+}
+
+fn opened(state: &State, replica: ReplicaId) -> CallResponse {
+    CallResponse::Opened {
+        latest: state.checkpoint(replica),
+        takes_delta: state.takes_delta(replica),
+    }
+}
+
+pub(super) async fn put(
+    core: &Core,
+    author: &RunnerProposer,
+    writer: Writer,
+    header: SaveHeader,
+    stream: &mut Stream,
+) -> CallResult {
+    let (began, link) = (Instant::now(), header.link);
+    let at = Timestamp::from(SystemTime::now()).before(Duration::from_millis(header.age_millis));
+    if link.save.bytes > MAX_SAVE_ARCHIVE_BYTES
+        || header
+            .batched
+            .is_some_and(|bytes| !(1..=MAX_BATCHED_BYTES).contains(&bytes))
+    {
+        return Err(CallResponse::Quota("the save is too large".into()));
+    }
+    let replica = replica_of(&core.consensus.objects(), author, writer.placement)?;
+    let save = NewSave {
+        replica,
+        writer,
+        link,
+        at,
+        segments: Vec::new(),
+    };
+    let (revision, bytes) = match header.batched {
+        Some(bytes) => (put_batched(core, &save, bytes, stream).await?, bytes.into()),
+        None => put_staged(core, author, &save, stream).await?,
+    };
+    // An entry has many saves and one result, so the state tells what became of this one.
+    core.consensus
+        .at_least(revision, Instant::now() + DEADLINE)
+        .await
+        .map_err(failed)?;
+    let response = check(core, &core.consensus.state(), &save, header.batched.unwrap_or(0));
+    if matches!(response, Err(CallResponse::Saved(_))) {
+        histogram!(SAVE_LAG).record(header.lag_millis as f64 / 1000.0 + began.elapsed().as_secs_f64());
+        counter!(SAVE_BYTES).increment(bytes);
+        counter!(SAVE_MISSED).increment(header.missed.into());
+    }
+    response.and(Err(CallResponse::Failed(
+        "the save took too long to store".into(),
+    )))
+}
+
+/// Returns the response to a save that has taken effect, or that the state would skip.
+fn check(core: &Core, state: &State, save: &NewSave, bytes: u32) -> CallResult {
+    if !state.is_v4() {
+        return Err(CallResponse::NeedsArchive);
+    }
+    let latest = state.checkpoint(save.replica);
+    if let Some(same) = latest.filter(|one| (one.blob, one.epoch) == (save.link.save, save.writer.epoch)) {
+        return Err(CallResponse::Saved(same));
+    }
+    // Alone in its batch, the segment counts as a whole blob.
+    let weight = u64::from(bytes).next_multiple_of(4 << 10);
+    state
+        .check_save(save, weight, core.blobs.quota())
+        .map_err(|rejection| match rejection {
+            Rejection::Busy(_) => opened(state, save.replica),
+            other => refused(other),
+        })
+}
+
+/// As [`check`], before anything is stored. This manager may be behind, so only a read through the quorum can refuse.
+async fn admit(core: &Core, save: &NewSave, bytes: u32) -> CallResult {
+    if check(core, &core.consensus.objects(), save, bytes).is_ok() {
+        return Ok(());
+    }
+    check(core, &*core.consensus.read().await.map_err(failed)?, save, bytes)
+}
+
+async fn put_batched(
+    core: &Core,
+    save: &NewSave,
+    bytes: u32,
+    stream: &mut Stream,
+) -> Result<Revision, CallResponse> {
+    let memory = core.saves.reserve(bytes).await.map_err(CallResponse::Failed)?;
+    let mut segment = vec![0; bytes as usize];
+    for part in segment.chunks_mut(PART) {
+        timeout(SILENT, stream.read_exact(part))
+            .await
+            .map_err(failed)?
+            .map_err(failed)?;
+    }
+    admit(core, save, bytes).await?;
+    let submitted = core.saves.submit(save.clone(), segment, memory).await;
+    submitted.map_err(|why| CallResponse::Failed(sanitize(&why, 400)))
+}
+
+/// Returns the revision of the save's entry, and the size of its segments.
+async fn put_staged(
+    core: &Core,
+    author: &RunnerProposer,
+    save: &NewSave,
+    stream: &mut Stream,
+) -> Result<(Revision, u64), CallResponse> {
+    let chunks = directory::read_chunk_list(stream, MAX_SEGMENT_BYTES).await?;
+    admit(core, save, 0).await?;
+    directory::stage(core, author, save.writer, &chunks, stream).await?;
+    let segments = chunks.iter().copied().map(Segment::whole).collect();
+    let saves = vec![NewSave {
+        segments,
+        ..save.clone()
+    }];
+    let reply = author
+        .propose(SaveCommand::Put { batch: None, saves }.into())
+        .await
+        .map_err(failed)?;
+    Ok((reply.revision, chunks.iter().map(|chunk| chunk.bytes).sum()))
+}
+
+pub(super) async fn read(
+    core: &Core,
+    author: &RunnerProposer,
+    placement: PlacementId,
+    version: Revision,
+    stream: &mut Stream,
+) -> CallResult {
+    let mut save = {
+        // An older state could name segments that have been folded and deleted.
+        let state = core.consensus.read().await.map_err(failed)?;
+        let replica = replica_of(&state, author, placement)?;
+        let segments = state.save_segments(replica, version);
+        StoredSave::open(
+            &core.blobs,
+            segments.ok_or(CallResponse::Latest(state.checkpoint(replica)))?,
+        )
+    };
+    let bytes_follow = CallResponse::Bytes { offset: 0 };
+    say(stream, &bytes_follow).await?;
+    wire::write_frame(stream, &save.sizes(), MAX_SAVE_FRAME_BYTES)
+        .await
+        .map_err(failed)?;
+    while let Ok(Ok(Some(request))) =
+        timeout(READER_IDLE, wire::read_frame(stream, MAX_SAVE_FRAME_BYTES)).await
+    {
+        let bytes = save.read(request).await.map_err(failed)?;
+        say(stream, &bytes_follow).await?;
+        if !matches!(timeout(READER_IDLE, stream.write_all(&bytes)).await, Ok(Ok(()))) {
+            break;
+        }
+    }
+    Ok(())
+}

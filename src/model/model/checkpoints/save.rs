@@ -1,0 +1,129 @@
+//! Incremental saves of state directories, as the state and the sessions see them. `save_format` has the format of their data.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{Blob, PlacementId, Revision, Timestamp};
+
+/// The most bytes that the files of a save may take.
+pub const MAX_SAVE_BYTES: u64 = 10 << 30;
+
+/// The most files, directories and links in a save.
+pub const MAX_SAVE_ENTRIES: usize = 1_000_000;
+
+/// The limit on the combined length of all paths and link targets in a save.
+pub const MAX_SAVE_NAMES_BYTES: usize = 128 << 20;
+
+/// The largest tar archive of a save. An entry adds up to 4.5 KiB for its headers, long names and padding.
+pub const MAX_SAVE_ARCHIVE_BYTES: u64 = 15 << 30;
+
+/// The largest segment, and the most that one request may read.
+pub const MAX_SEGMENT_BYTES: u32 = 4 << 20;
+
+/// The largest delta that shares a blob with those of other replicas.
+pub const MAX_BATCHED_BYTES: u32 = 1 << 20;
+
+/// The most ranges in one [`SegmentRead`].
+pub const MAX_RANGES: usize = 4096;
+
+/// The largest frame with a [`SegmentRead`], or with the sizes of a save's segments.
+pub const MAX_SAVE_FRAME_BYTES: usize = 256 << 10;
+
+/// The place of one segment of a save: a whole blob, or a part of one that several replicas share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Segment {
+    pub blob: Blob,
+    pub offset: u32,
+    pub bytes: u32,
+}
+
+impl Segment {
+    /// The segment that fills a blob of at most [`MAX_SEGMENT_BYTES`].
+    pub fn whole(blob: Blob) -> Self {
+        Self {
+            blob,
+            offset: 0,
+            bytes: blob.bytes as u32,
+        }
+    }
+
+    pub fn is_whole(self) -> bool {
+        self == Self::whole(self.blob)
+    }
+
+    /// The bytes that it counts towards quotas.
+    pub fn weight(self) -> u64 {
+        if self.is_whole() {
+            self.blob.weight()
+        } else {
+            self.bytes.into()
+        }
+    }
+}
+
+/// Some bytes of a save. The segment is named by its position, so a reader cannot reach another replica's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentRange {
+    pub segment: u32,
+    pub offset: u32,
+    pub bytes: u32,
+}
+
+/// A request for some bytes of a save. The reader verifies them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentRead {
+    pub ranges: Vec<SegmentRange>,
+    /// Set after a checksum has failed: the manager first verifies the blobs, and replaces damaged ones.
+    pub repair: bool,
+}
+
+/// A runner's description of a save that it sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SaveHeader {
+    pub placement: PlacementId,
+    pub epoch: Revision,
+    pub link: SaveLink,
+    /// The size of the only segment, which follows at once. If absent, the segments are sent as the chunks of
+    /// [`RunnerCall::PutDirectory`](crate::model::RunnerCall::PutDirectory) are.
+    pub batched: Option<u32>,
+    /// The time since the directory had this content.
+    pub age_millis: u64,
+    /// The time since the oldest write that is new in this save.
+    pub lag_millis: u64,
+    /// The number of changed files that only the periodic comparison found.
+    pub missed: u32,
+}
+
+/// A save's place in its replica's chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SaveLink {
+    /// A random id, by which a repeat is recognised, and the size of the save's tar archive.
+    pub save: Blob,
+    /// The version that must be the latest one.
+    pub after: Option<Revision>,
+    /// Whether the segments describe the whole directory, and not the changes since `after`.
+    pub is_full: bool,
+    /// Whether the process has exited, so that the save has all of its writes.
+    pub is_last: bool,
+}
+
+/// A start of a replica from a save that may lack the last writes of its previous process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WentBack {
+    /// When the replica started.
+    pub at: Timestamp,
+    /// The time of the save. Every write before it was kept. Null if there was no save, so that the directory was empty.
+    pub saved_at: Option<Timestamp>,
+}
+
+impl WentBack {
+    /// A clause whose subject is the replica. Apply stores it in an event, so a change needs a new cluster version.
+    pub fn describe(self) -> String {
+        let Some(saved) = self.saved_at else {
+            return "went back to an empty state directory, because it had no save; any writes are lost"
+                .into();
+        };
+        let time = jiff::Timestamp::from_millisecond(saved.0.cast_signed()).unwrap_or_default();
+        format!("went back to its save of {time:.3}; any later writes are lost")
+    }
+}

@@ -1,0 +1,140 @@
+//! Downloads an incremental save as a tar archive: into a new state directory, or into a file.
+
+use std::{
+    io::{self, Cursor, Read},
+    path::Path,
+    time::Duration,
+};
+
+use tokio::{
+    io::AsyncWriteExt,
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::checkpoint::PAUSES;
+use crate::{
+    model::{AgentState, Checkpoint, PlacementId, error_chain, text::byte_size},
+    runner::{
+        agents::{
+            context::RunnerServices,
+            placement::{Actor, DesiredPlacement},
+        },
+        saves::remote::RemoteSave,
+    },
+    save_format::{Export, Tree},
+};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(3);
+
+/// Writes a save's archive to a new file.
+pub(super) async fn to_file(
+    services: &RunnerServices,
+    placement: PlacementId,
+    save: Checkpoint,
+    path: &Path,
+) -> io::Result<()> {
+    let (mut remote, tree) = RemoteSave::open(services, placement, save).await?;
+    let mut file = tokio::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .await?;
+    for part in Export::new(&tree) {
+        file.write_all(&remote.fill(part).await?).await?;
+    }
+    file.flush().await
+}
+
+/// The parts of an archive, as a blocking reader.
+pub(super) struct Parts {
+    receiver: mpsc::Receiver<Vec<u8>>,
+    current: Cursor<Vec<u8>>,
+}
+
+impl Parts {
+    pub(super) fn channel() -> (mpsc::Sender<Vec<u8>>, Self) {
+        let (sender, receiver) = mpsc::channel(2);
+        (
+            sender,
+            Self {
+                receiver,
+                current: Cursor::default(),
+            },
+        )
+    }
+}
+
+impl Read for Parts {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.current.position() == self.current.get_ref().len() as u64 {
+            // Nothing is read after an archive's trailer. An end between two entries would look like a complete archive.
+            let next = self
+                .receiver
+                .blocking_recv()
+                .ok_or_else(|| io::Error::other("the download was cancelled"))?;
+            self.current = Cursor::new(next);
+        }
+        self.current.read(buffer)
+    }
+}
+
+impl Actor {
+    /// Sends the parts of a save's archive, and returns its tree. It retries for as long as it takes, and resumes where it stopped.
+    ///
+    /// Returns `None` if the receiver has gone, or the save has.
+    pub(super) async fn download(
+        &self,
+        order: &DesiredPlacement,
+        save: Checkpoint,
+        parts: mpsc::Sender<Vec<u8>>,
+    ) -> Option<Tree> {
+        let (mut pauses, mut sent) = (PAUSES, 0);
+        loop {
+            match self.download_from(order, save, &parts, &mut sent).await {
+                Ok(tree) => return Some(tree),
+                Err(error) if parts.is_closed() || error.kind() == io::ErrorKind::NotFound => return None,
+                Err(error) => self.report_step(
+                    order,
+                    AgentState::Starting,
+                    format!("waiting for its checkpoint: {}", error_chain(&error)),
+                ),
+            }
+            sleep(pauses.next_max_delay()).await;
+        }
+    }
+
+    async fn download_from(
+        &self,
+        order: &DesiredPlacement,
+        save: Checkpoint,
+        parts: &mpsc::Sender<Vec<u8>>,
+        sent: &mut u64,
+    ) -> io::Result<Tree> {
+        let (mut remote, tree) = RemoteSave::open(&self.context.facilities, self.id, save).await?;
+        let (mut end, mut reported) = (0, Instant::now());
+        for part in Export::new(&tree) {
+            end += part.size() as u64;
+            if end <= *sent {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            parts
+                .send(remote.fill(part).await?)
+                .await
+                .map_err(io::Error::other)?;
+            *sent = end;
+            if reported.elapsed() >= PROGRESS_EVERY {
+                let progress = format!(
+                    "restoring its state directory: {} of {}",
+                    byte_size(end),
+                    byte_size(save.blob.bytes)
+                );
+                self.report_step(order, AgentState::Starting, progress);
+                reported = Instant::now();
+            }
+        }
+        Ok(tree)
+    }
+}

@@ -1,0 +1,336 @@
+//! Takes a *cut* of a state directory: a state that a crash could have left, although the files are read one after another.
+//!
+//! 1. Drain inotify, and read the dirty files.
+//! 2. Drain it again. Without a new event no write has completed since the first drain, so the files were all read in the same state.
+//!    A write that is still under way may be torn, as it may be in a crash.
+//! 3. Otherwise read the newly dirty files, and repeat while that gets cheaper.
+//! 4. If the program is too busy for that, or can write without events, pause its processes and read those files once more.
+//!
+//! Everything here blocks.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::{
+    draft::Draft,
+    limits::Survey,
+    scan::{Check, ScanError, Scanner},
+    usage::Usage,
+    watch::Watcher,
+};
+use crate::{
+    runner::{checkpoints::freeze::Frozen, process::shims::Shims},
+    save_format::{Entry, Tree},
+};
+
+/// The most scans of one cut without a pause, and during a pause.
+const SCANS: usize = 3;
+const PAUSED_SCANS: usize = 8;
+
+/// Dirty files up to this size are always worth another try without a pause.
+const CHEAP_BYTES: u64 = 256 << 10;
+
+/// Pauses take 2 % of the time. A program can save up for this long, so that one slow pause delays no save.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_CREDIT: Duration = Duration::from_secs(5);
+
+/// While no pause is allowed, a cut is tried only if the directory has been quiet for this long.
+const QUIET: Duration = Duration::from_millis(100);
+
+/// A write through a short-lived hard link raises no event for the file's other names. So each scan of a directory up to this size
+/// compares all stamps. A larger one is swept after it has changed, in 1 % of the time.
+const SMALL_TREE: usize = 128;
+const SWEEP_FACTOR: u32 = 100;
+
+/// All files are compared this often, in case a write has escaped everything else. A step is short, so that saves continue.
+const AUDIT_EVERY: Duration = Duration::from_secs(6 * 3600);
+const AUDIT_STEP_BYTES: u64 = 32 << 20;
+const AUDIT_STEP_FILES: usize = 1000;
+
+/// The result of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cut {
+    /// The draft is the directory as it was at this time.
+    Taken(Instant),
+    /// The directory equals the latest save.
+    Unchanged,
+    /// It needs a pause, and the program has been paused for too long lately.
+    Deferred,
+}
+
+/// Follows the changes of one state directory.
+pub(super) struct Tracker {
+    pub scanner: Scanner,
+    /// The time of the oldest write that has been noticed, but not saved.
+    unsaved_since: Option<Instant>,
+    usage: Usage,
+    /// Whether `usage` or a missing watch lets files change without events.
+    has_silent_files: bool,
+    inspected: Instant,
+    /// The time by which the pauses so far are within their share.
+    pauses_paid: Instant,
+    next_sweep: Instant,
+    needs_sweep: bool,
+    /// When the next step of the audit is due, and the path after which it continues.
+    pub audit: (Instant, Arc<Path>),
+    was_too_large: bool,
+}
+
+impl Tracker {
+    /// `saved` is the tree of the latest save. Unless the directory was just restored from it, the first cut reads all files.
+    pub(super) fn new(watcher: &Arc<Watcher>, root: &Path, saved: Tree, is_restored: bool) -> Self {
+        let (parent, now) = (root.parent().unwrap_or(root), Instant::now());
+        // The kernel shows the paths of open files without links. Only the last component is the agent's.
+        let resolved = parent
+            .canonicalize()
+            .ok()
+            .zip(root.file_name())
+            .map(|(parent, name)| parent.join(name));
+        let mut scanner = Scanner::new(
+            resolved.unwrap_or_else(|| root.into()),
+            Draft::new(saved, parent),
+            watcher.subscribe(),
+        );
+        scanner.mark_all(Check::Restored);
+        if !is_restored || scanner.scan().is_err() {
+            scanner.mark_all(Check::Content);
+        }
+        Self {
+            scanner,
+            unsaved_since: None,
+            usage: Usage::default(),
+            has_silent_files: false,
+            inspected: now,
+            pauses_paid: now,
+            next_sweep: now,
+            needs_sweep: false,
+            audit: (now + AUDIT_EVERY, Path::new("").into()),
+            was_too_large: false,
+        }
+    }
+
+    /// Whether a cut may find anything. This does not block, and reads no file.
+    pub(super) fn is_due(&mut self, shims: &Shims) -> bool {
+        let (now, events) = (Instant::now(), self.scanner.watch.pending());
+        let has_run = !self.usage.is_current(&shims.all());
+        if !has_run {
+            self.inspected = now;
+        }
+        let is_busy = events.is_some_and(|(_, last)| last.elapsed() < QUIET)
+            || self.has_silent_files && self.scanner.draft.has_changes();
+        if is_busy && !self.may_pause() {
+            return false;
+        }
+        let is_dirty = events.is_some() || self.scanner.is_dirty() || self.scanner.draft.has_changes();
+        is_dirty
+            || has_run
+            || !self.scanner.watch.is_complete()
+            || self.needs_sweep && now >= self.next_sweep
+            || now >= self.audit.0
+    }
+
+    /// The time of the oldest write that is in no save, as far as it is known.
+    pub(super) fn unsaved_since(&self) -> Option<Instant> {
+        self.unsaved_since
+            .or_else(|| Some(self.scanner.watch.pending()?.0))
+    }
+
+    /// Why saves cost more than usual, for the replica's reason.
+    pub(super) fn note(&self) -> Option<&'static str> {
+        if self.usage.is_unknown {
+            Some("each save reads all files, because the runner may not inspect one of its processes")
+        } else if !self.scanner.watch.is_complete() {
+            Some(
+                "its state directory is polled: raise `fs.inotify.max_user_watches` and `max_user_instances` on the machine",
+            )
+        } else {
+            None
+        }
+    }
+
+    /// Records that the last cut is now the latest save.
+    pub(super) fn commit(&mut self) {
+        self.scanner.draft.commit();
+        (self.unsaved_since, self.scanner.missed) = (None, 0);
+    }
+
+    /// Takes a cut. `shims` is `None` after the processes have exited. With `is_forced`, an unchanged directory gives a cut too.
+    ///
+    /// # Errors
+    /// Why the directory cannot be saved, for the replica's reason.
+    pub(super) fn cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, String> {
+        let excess = |scanner: &Scanner| Survey::of(&scanner.root).excess();
+        // Each retry would otherwise read and copy gigabytes.
+        if self.was_too_large
+            && let Some(excess) = excess(&self.scanner)
+        {
+            return Err(excess);
+        }
+        let cut = self.try_cut(shims, is_forced).and_then(|cut| match cut {
+            Cut::Taken(_) if !self.scanner.draft.tree().totals().fit() => Err(ScanError::TooLarge),
+            cut => Ok(cut),
+        });
+        self.was_too_large = matches!(cut, Err(ScanError::TooLarge));
+        if matches!(cut, Err(_) | Ok(Cut::Unchanged)) {
+            self.scanner.discard();
+        }
+        cut.map_err(|error| match error {
+            ScanError::TooLarge => {
+                excess(&self.scanner).unwrap_or_else(|| "it briefly exceeded its limits".into())
+            }
+            ScanError::Other(reason) => reason,
+        })
+    }
+
+    fn try_cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, ScanError> {
+        let silent_since = self.inspected;
+        self.mark_audit_step();
+        self.inspect(shims);
+        self.usage
+            .open
+            .iter()
+            .for_each(|inode| _ = self.scanner.mark_inode(*inode, Check::Stamp));
+        self.drain();
+        let mut bytes = self.scan()?;
+        if shims.is_none() || self.needs_sweep && Instant::now() >= self.next_sweep {
+            self.sweep()?;
+        }
+        if !self.scanner.draft.has_changes() && !is_forced {
+            self.unsaved_since = None;
+            return Ok(Cut::Unchanged);
+        }
+        if self.has_silent_files || self.unsaved_since.is_none() {
+            self.note_write(silent_since);
+        }
+        for scans in 1.. {
+            planted!(NoSecondDrain => return Ok(Cut::Taken(Instant::now())););
+            // The processes come first: a mapping that they no longer show has raised its last event before the drain.
+            self.inspect(shims);
+            let at = self.drain();
+            if !self.scanner.is_dirty() {
+                return Ok(Cut::Taken(at));
+            }
+            if self.has_silent_files
+                || scans == SCANS
+                || self.scanner.dirty_bytes() > CHEAP_BYTES.max(bytes / 2)
+            {
+                break;
+            }
+            bytes = self.scan()?;
+        }
+        if shims.is_some() && !self.may_pause() {
+            return Ok(Cut::Deferred);
+        }
+        let (began, cut) = (Instant::now(), self.cut_paused(shims));
+        self.pauses_paid = self.pauses_paid.max(began) + began.elapsed() * PAUSE_FACTOR;
+        cut
+    }
+
+    fn cut_paused(&mut self, shims: Option<&Shims>) -> Result<Cut, ScanError> {
+        let _frozen = shims
+            .map(|shims| Frozen::new(&shims.all()))
+            .transpose()
+            .map_err(ScanError::Other)?;
+        self.inspect(shims);
+        self.drain();
+        for _ in 0..PAUSED_SCANS {
+            self.scan()?;
+            let at = self.drain();
+            if !self.scanner.is_dirty() {
+                return Ok(Cut::Taken(at));
+            }
+        }
+        Err(ScanError::Other(
+            "a process outside the replica keeps writing to it; use `quorate agent exec` for that".into(),
+        ))
+    }
+
+    fn may_pause(&self) -> bool {
+        self.pauses_paid <= Instant::now() + PAUSE_CREDIT
+    }
+
+    fn note_write(&mut self, at: Instant) {
+        self.unsaved_since = Some(self.unsaved_since.map_or(at, |since| since.min(at)));
+    }
+
+    /// Marks the paths that have had events. Returns a time before which every write has been marked.
+    fn drain(&mut self) -> Instant {
+        let (now, (paths, since)) = (Instant::now(), self.scanner.watch.take());
+        paths
+            .into_iter()
+            .for_each(|(path, check)| self.scanner.mark(path, check));
+        if let Some(since) = since {
+            self.note_write(since);
+            self.needs_sweep = true;
+        }
+        now
+    }
+
+    /// Marks the files that may have changed without events since the last inspection, or may be changing now.
+    fn inspect(&mut self, shims: Option<&Shims>) {
+        self.inspected = Instant::now();
+        let (scanner, shims) = (&mut self.scanner, shims.map(Shims::all).unwrap_or_default());
+        let before = std::mem::replace(&mut self.usage, Usage::find(&scanner.root, shims));
+        self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();
+        if before.is_unknown || self.usage.is_unknown {
+            scanner.mark_all(Check::Content);
+        } else if self.has_silent_files {
+            scanner.mark_all(Check::Stamp);
+        }
+        for inode in before.silent.union(&self.usage.silent) {
+            self.has_silent_files |= scanner.mark_inode(*inode, Check::Content);
+        }
+        before
+            .open
+            .union(&self.usage.open)
+            .for_each(|inode| scanner.mark_if_changed(*inode));
+    }
+
+    fn scan(&mut self) -> Result<u64, ScanError> {
+        if self.needs_sweep && self.scanner.draft.tree().totals().entries <= SMALL_TREE {
+            self.needs_sweep = false;
+            self.scanner.mark_all(Check::Stamp);
+        }
+        self.scanner.scan()
+    }
+
+    fn sweep(&mut self) -> Result<(), ScanError> {
+        let began = Instant::now();
+        self.scanner.mark_all(Check::Stamp);
+        self.scanner.scan()?;
+        (self.needs_sweep, self.next_sweep) = (false, began + began.elapsed() * SWEEP_FACTOR);
+        Ok(())
+    }
+
+    fn mark_audit_step(&mut self) {
+        if Instant::now() < self.audit.0 {
+            return;
+        }
+        let files = self
+            .scanner
+            .draft
+            .tree()
+            .after(&self.audit.1)
+            .filter(|(_, entry)| matches!(entry, Entry::File(_)));
+        let (mut step, mut bytes) = (Vec::new(), 0);
+        for (path, entry) in files.take(AUDIT_STEP_FILES) {
+            step.push(path.clone());
+            bytes += entry.size();
+            if bytes >= AUDIT_STEP_BYTES {
+                break;
+            }
+        }
+        match step.last() {
+            Some(last) => self.audit.1 = last.clone(),
+            // The sweep finds entries that the tree lacks.
+            None => {
+                (self.audit, self.needs_sweep) = ((Instant::now() + AUDIT_EVERY, Path::new("").into()), true)
+            }
+        }
+        step.into_iter()
+            .for_each(|path| self.scanner.mark(path, Check::Audit));
+    }
+}

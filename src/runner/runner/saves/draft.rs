@@ -1,0 +1,205 @@
+//! The next save of a directory while it is being read: the changed entries, and a copy of their new blocks.
+//!
+//! The program continues after a cut, so the blocks cannot be read from its files later.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet, hash_map},
+    fs::{self, File},
+    io, mem,
+    os::unix::fs::{FileExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use crate::{
+    model::save::MAX_BATCHED_BYTES,
+    save_format::{BlockId, Entry, HOLE, Layout, Template, Tree, block_id},
+};
+
+/// A delta up to this size stays in memory, so it can be saved even if the disk is full.
+const MEMORY_BYTES: usize = 4 << 20;
+
+/// A tree, and how it differs from the latest save.
+pub(super) struct Draft {
+    tree: Tree,
+    /// The saved state of each entry that differs.
+    saved_entries: BTreeMap<Arc<Path>, Option<Entry>>,
+    /// How often the latest save uses each block.
+    saved_blocks: HashMap<BlockId, u32>,
+    spool: Spool,
+    spool_path: PathBuf,
+}
+
+impl Draft {
+    /// Begins with the tree of the latest save. New blocks go to a file without a name in `scratch`.
+    pub(super) fn new(tree: Tree, scratch: &Path) -> Self {
+        let mut saved_blocks = HashMap::new();
+        for id in tree.entries().flat_map(|(_, entry)| entry.blocks()) {
+            *saved_blocks.entry(*id).or_default() += 1;
+        }
+        let spool_path = scratch.join(format!("spool.{:016x}", rand::random::<u64>()));
+        Self {
+            tree,
+            saved_entries: BTreeMap::new(),
+            saved_blocks,
+            spool: Spool::default(),
+            spool_path,
+        }
+    }
+
+    pub(super) fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.saved_entries.is_empty()
+    }
+
+    /// Returns a block's id, and copies the block unless it is known. `previous` is the draft's block at the same position.
+    pub(super) fn add_block(&mut self, block: &[u8], previous: Option<&BlockId>) -> io::Result<BlockId> {
+        let id = block_id(block);
+        if Some(&id) != previous && id != HOLE && !self.saved_blocks.contains_key(&id) {
+            self.spool.add(id, block, &self.spool_path)?;
+        }
+        Ok(id)
+    }
+
+    /// Sets or removes an entry. Returns whether that changed it.
+    pub(super) fn set(&mut self, path: &Arc<Path>, entry: Option<Entry>) -> bool {
+        if self.tree.get(path) == entry.as_ref() {
+            return false;
+        }
+        let old = self.tree.set(path.clone(), entry);
+        if self.saved_entries.entry(path.clone()).or_insert(old).as_ref() == self.tree.get(path) {
+            self.saved_entries.remove(path);
+        }
+        true
+    }
+
+    /// Takes the changes. [`Self::commit`] or [`Self::discard`] must follow before the draft is changed again.
+    pub(super) fn take_delta(&mut self) -> io::Result<Delta> {
+        let (spool, mut layout, mut added) = (mem::take(&mut self.spool), Layout::default(), HashSet::new());
+        // The spool may also have blocks that a later read of their file has replaced.
+        for id in self
+            .saved_entries
+            .keys()
+            .filter_map(|path| self.tree.get(path))
+            .flat_map(Entry::blocks)
+        {
+            if let Some((_, size)) = spool.places.get(id).filter(|_| added.insert(id)) {
+                layout.add_block(*id, *size);
+            }
+        }
+        layout.end_segment_over(MAX_BATCHED_BYTES as usize);
+        for (path, saved) in &self.saved_entries {
+            layout.add_change(path, saved.as_ref(), self.tree.get(path));
+        }
+        let segments = layout
+            .finish()
+            .into_iter()
+            .map(|header| header.template())
+            .collect::<io::Result<_>>()?;
+        Ok(Delta { segments, spool })
+    }
+
+    /// Records that the tree is now the latest save.
+    pub(super) fn commit(&mut self) {
+        for (path, saved) in mem::take(&mut self.saved_entries) {
+            let [old, new] =
+                [saved.as_ref(), self.tree.get(&path)].map(|entry| entry.map_or(&[][..], Entry::blocks));
+            for at in (0..old.len().max(new.len())).filter(|at| old.get(*at) != new.get(*at)) {
+                if let Some(id) = new.get(at) {
+                    *self.saved_blocks.entry(*id).or_default() += 1;
+                }
+                // A fold may drop a block that no file uses, so a later delta has to carry it again.
+                match old.get(at).map(|id| self.saved_blocks.entry(*id)) {
+                    Some(hash_map::Entry::Occupied(last)) if *last.get() == 1 => drop(last.remove()),
+                    Some(entry) => drop(entry.and_modify(|count| *count -= 1)),
+                    None => {}
+                }
+            }
+        }
+    }
+
+    /// Goes back to the latest save, and frees the copied blocks. Returns the paths that had changed.
+    pub(super) fn discard(&mut self) -> Vec<Arc<Path>> {
+        self.spool = Spool::default();
+        let restore = |(path, saved): (Arc<Path>, _)| {
+            self.tree.set(path.clone(), saved);
+            path
+        };
+        mem::take(&mut self.saved_entries)
+            .into_iter()
+            .map(restore)
+            .collect()
+    }
+}
+
+/// The segments that lead from one save to the next.
+pub(super) struct Delta {
+    segments: Vec<Template>,
+    spool: Spool,
+}
+
+impl Delta {
+    pub(super) fn sizes(&self) -> Vec<usize> {
+        self.segments.iter().map(Template::size).collect()
+    }
+
+    /// The bytes of one segment. Blocks.
+    pub(super) fn segment(&self, at: usize) -> io::Result<Vec<u8>> {
+        self.segments[at].fill(|id, block| self.spool.read(id, block))
+    }
+}
+
+/// Copies of blocks: the first `written` bytes in a file, and the rest in memory.
+#[derive(Default)]
+struct Spool {
+    places: HashMap<BlockId, (u64, usize)>,
+    file: Option<File>,
+    written: u64,
+    buffer: Vec<u8>,
+}
+
+impl Spool {
+    fn add(&mut self, id: BlockId, block: &[u8], path: &Path) -> io::Result<()> {
+        if self.places.contains_key(&id) {
+            return Ok(());
+        }
+        if self.buffer.len() + block.len() > MEMORY_BYTES {
+            let file = match &self.file {
+                Some(file) => file,
+                None => {
+                    let file = File::options()
+                        .read(true)
+                        .write(true)
+                        .create_new(true)
+                        .mode(0o600)
+                        .open(path)?;
+                    fs::remove_file(path)?;
+                    self.file.insert(file)
+                }
+            };
+            file.write_all_at(&self.buffer, self.written)?;
+            self.written += self.buffer.len() as u64;
+            self.buffer.clear();
+        }
+        self.places
+            .insert(id, (self.written + self.buffer.len() as u64, block.len()));
+        self.buffer.extend_from_slice(block);
+        Ok(())
+    }
+
+    fn read(&self, id: &BlockId, block: &mut [u8]) -> io::Result<()> {
+        let (at, size) = *self.places.get(id).ok_or(io::ErrorKind::NotFound)?;
+        let Some(file) = self.file.as_ref().filter(|_| at < self.written) else {
+            block.copy_from_slice(&self.buffer[(at - self.written) as usize..][..size]);
+            return Ok(());
+        };
+        file.read_exact_at(block, at)?;
+        // The managers would store a damaged block on all of their disks.
+        (block_id(block) == *id)
+            .then_some(())
+            .ok_or_else(|| io::Error::other("the local disk has damaged a block"))
+    }
+}

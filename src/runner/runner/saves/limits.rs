@@ -1,0 +1,104 @@
+//! Explains why a state directory is too large to be saved, without reading its files. Everything here blocks.
+
+use std::{
+    cmp::Reverse,
+    fs::File,
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::FileType;
+
+use super::scan::{MAX_DEPTH, files};
+use crate::{
+    model::{
+        save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES},
+        text::byte_size,
+    },
+    save_format::Totals,
+};
+
+/// The number of files that a message names.
+const NAMED: usize = 3;
+
+/// The size of a directory. Entries that cannot be read are left out.
+#[derive(Default)]
+pub(super) struct Survey {
+    totals: Totals,
+    largest: Vec<(Reverse<u64>, PathBuf)>,
+    /// The directory with the most entries of its own, and their number.
+    fullest: (usize, PathBuf),
+}
+
+impl Survey {
+    pub(super) fn of(root: &Path) -> Self {
+        let mut survey = Self::default();
+        if let Ok(root) = files::open_root(root) {
+            survey.add(&root, Path::new(""));
+        }
+        survey
+    }
+
+    fn add(&mut self, dir: &File, path: &Path) {
+        let names = files::list(dir).unwrap_or_default();
+        if names.len() > self.fullest.0 {
+            self.fullest = (names.len(), Path::new(".").join(path));
+        }
+        for name in names {
+            let (Ok(Some((kind, stat))), path) = (files::stat(dir, &name), path.join(&name)) else {
+                continue;
+            };
+            self.totals.entries += 1;
+            self.totals.names += path.as_os_str().len();
+            match kind {
+                FileType::Symlink => self.totals.names += stat.st_size as usize,
+                FileType::RegularFile => {
+                    self.totals.bytes = self.totals.bytes.saturating_add(stat.st_size as u64);
+                    self.largest.push((Reverse(stat.st_size as u64), path));
+                    self.largest.sort_unstable();
+                    self.largest.truncate(NAMED);
+                }
+                FileType::Directory
+                    if path.components().count() <= MAX_DEPTH
+                        && self.totals.entries <= 2 * MAX_SAVE_ENTRIES =>
+                {
+                    if let Ok(Some((dir, _))) = files::open(dir, &name, kind) {
+                        self.add(&dir, &path);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The limit that the directory exceeds, and the way out.
+    pub(super) fn excess(&self) -> Option<String> {
+        let problem = if self.totals.bytes > MAX_SAVE_BYTES {
+            format!("the files exceed the limit of 10 GiB; {}", self.largest_files())
+        } else {
+            let fullest = shortened(&self.fullest.1);
+            format!(
+                "it has more than a million entries, or their paths exceed 128 MiB; most are in {fullest:?}"
+            )
+        };
+        (!self.totals.fit()).then(|| {
+            format!("{problem}; delete some with `quorate agent exec`, or move them out of the directory")
+        })
+    }
+
+    pub(super) fn largest_files(&self) -> String {
+        let files = self
+            .largest
+            .iter()
+            .map(|(Reverse(size), path)| format!("{:?} ({})", shortened(path), byte_size(*size)));
+        format!("its largest files: {}", files.collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// The end of a path. A replica's whole reason has 512 characters.
+fn shortened(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    match path.char_indices().nth_back(40) {
+        Some((at, _)) if at > 0 => format!("…{}", &path[at..]),
+        _ => path.into_owned(),
+    }
+}

@@ -1,0 +1,70 @@
+//! Saves the changes of state directories, and restores directories from those saves.
+//!
+//! ```text
+//!  watch: inotify ─────────┐
+//!  usage: mappings, files ─┴─> cut ──> scan: reads dirty paths ──> draft ──> delta ──> saver: syncs it, sends it
+//! ```
+//!
+//! Guarantees:
+//!
+//! - A save is a state that a crash could have left; see [`cut`].
+//! - An idle directory is not read, and its processes are not paused.
+//! - A replica has one save in flight, which names its predecessor. Nothing is indexed on the local disk: a new runner compares
+//!   the directory with the managers' latest save.
+//! - The runner may be root, and the files are the agent's. Entries are opened relative to their parents, and no link is followed.
+//!
+//! `checkpoints` decides which directory a replica uses and when it is saved, and `save_format` has the format.
+
+mod cut;
+mod draft;
+mod limits;
+pub(super) mod remote;
+pub(super) mod saver;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod usage;
+mod watch;
+
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Directories that are read at a time. Each holds a thread, some megabytes and up to 64 open files.
+const CUTS: usize = 8;
+
+/// The share that saves and restores take of the eight calls of a session, and the share of large ones in that.
+const TRANSFERS: usize = 7;
+const LARGE_TRANSFERS: usize = 3;
+const LARGE_BYTES: u64 = 16 << 20;
+
+/// What the state directories of one runner share.
+pub(in crate::runner) struct SaveServices {
+    watcher: Arc<watch::Watcher>,
+    cuts: Semaphore,
+    transfers: Semaphore,
+    large_transfers: Semaphore,
+}
+
+impl Default for SaveServices {
+    fn default() -> Self {
+        Self {
+            watcher: Arc::default(),
+            cuts: Semaphore::new(CUTS),
+            transfers: Semaphore::new(TRANSFERS),
+            large_transfers: Semaphore::new(LARGE_TRANSFERS),
+        }
+    }
+}
+
+impl SaveServices {
+    /// Waits until a transfer of this size may begin.
+    async fn admit(&self, bytes: u64) -> [Option<SemaphorePermit<'_>>; 2] {
+        let large = if bytes > LARGE_BYTES {
+            self.large_transfers.acquire().await.ok()
+        } else {
+            None
+        };
+        [large, self.transfers.acquire().await.ok()]
+    }
+}

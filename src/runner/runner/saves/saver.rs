@@ -1,0 +1,372 @@
+//! Saves the changes of one placement's state directory: takes a cut, syncs it to the local disk, and sends it.
+//!
+//! A save is cancelled when its process exits. All progress is therefore kept in the [`Saver`], and blocking work holds its lock. A
+//! delta whose outcome is unknown is sent again until the managers answer, because the next one must know its predecessor.
+
+use std::{
+    io, mem,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::sync::OwnedMutexGuard;
+
+use super::{
+    SaveServices,
+    cut::{Cut, Tracker},
+    draft::Delta,
+    limits::Survey,
+    remote::{self, RemoteSave},
+};
+use crate::{
+    model::{
+        Blob, BlobId, CallResponse, Checkpoint, Revision, RunnerCall, digest, error_chain,
+        save::{MAX_BATCHED_BYTES, SaveHeader, SaveLink},
+        session::SAVES_VERSION,
+        whole_millis,
+    },
+    runner::{
+        agents::placement::Actor,
+        blocking,
+        checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
+        process::shims::Shims,
+    },
+    save_format::Tree,
+};
+
+/// How often the managers are asked whether they take incremental saves by now.
+const ASK_FORMAT_EVERY: Duration = Duration::from_secs(5);
+
+/// How often they are asked whether they still have the latest save. An idle replica would not notice its loss otherwise.
+const ASK_LOSS_EVERY: Duration = Duration::from_secs(600);
+
+/// The rest after a cut is twice as long as the cut, up to this. It leaves most of a processor to a program with large files.
+const MAX_REST: Duration = Duration::from_secs(2);
+
+/// The state of one placement's saves.
+#[derive(Default)]
+pub(in crate::runner) struct Saver {
+    /// Set until the managers have been told that the directory was restored.
+    restore: Option<u64>,
+    /// When the managers last confirmed that the directory is open.
+    opened: Option<Instant>,
+    /// Whether they only take archives.
+    pub needs_archive: bool,
+    /// The latest checkpoint, and whether the next save is a delta on top of it.
+    base: (Option<Checkpoint>, bool),
+    /// The directory's parent, and the changes since `base`.
+    tracked: Option<(PathBuf, Tracker)>,
+    pending: Option<Pending>,
+    rests_until: Option<Instant>,
+}
+
+/// A cut that the managers have not confirmed.
+struct Pending {
+    delta: Arc<Delta>,
+    /// The blobs of its segments, unless it is batched.
+    chunks: Vec<Blob>,
+    batched: Option<u32>,
+    save: Blob,
+    taken: Instant,
+    oldest_write: Instant,
+    missed: u32,
+}
+
+/// One attempt to save a directory.
+#[derive(Clone)]
+pub(in crate::runner) struct Attempt {
+    pub parent: PathBuf,
+    pub marker: Marker,
+    /// `None` after the process has exited.
+    pub shims: Option<Shims>,
+    pub should_flush: bool,
+}
+
+impl Saver {
+    /// For a directory that was just restored, with the tree if that was from an incremental save. Blocks.
+    pub(in crate::runner) fn restored(
+        services: &SaveServices,
+        parent: &Path,
+        from: Option<Checkpoint>,
+        tree: Option<Tree>,
+    ) -> Self {
+        let tracked = tree.map(|tree| {
+            (
+                parent.into(),
+                Tracker::new(&services.watcher, &parent.join(DIR), tree, true),
+            )
+        });
+        Self {
+            restore: Some(rand::random()),
+            base: (from, tracked.is_some()),
+            tracked,
+            ..Self::default()
+        }
+    }
+
+    /// Prepares for the next process in the same directory.
+    pub(in crate::runner) fn reuse(&mut self, is_same_epoch: bool) {
+        self.opened = None;
+        if !is_same_epoch {
+            (self.tracked, self.pending) = (None, None);
+        }
+    }
+
+    /// Whether it is time for [`Actor::open_directory`].
+    pub(in crate::runner) fn must_open(&self) -> bool {
+        let interval = if self.needs_archive {
+            ASK_FORMAT_EVERY
+        } else {
+            ASK_LOSS_EVERY
+        };
+        self.opened.is_none_or(|at| at.elapsed() >= interval)
+    }
+
+    /// Whether an attempt may find anything to save.
+    pub(in crate::runner) fn is_due(&mut self, shims: &Shims) -> bool {
+        let has_rested = self.rests_until.is_none_or(|until| Instant::now() >= until);
+        self.pending.is_some()
+            || has_rested
+                && self
+                    .tracked
+                    .as_mut()
+                    .is_none_or(|(_, tracker)| tracker.is_due(shims))
+    }
+
+    /// The time of the oldest write that is known to be in no save.
+    pub(in crate::runner) fn unsaved_since(&self) -> Option<Instant> {
+        self.tracked.as_ref()?.1.unsaved_since()
+    }
+
+    /// See [`Tracker::note`].
+    pub(in crate::runner) fn note(&self) -> Option<&'static str> {
+        self.tracked.as_ref()?.1.note()
+    }
+
+    /// Adopts the managers' latest checkpoint. If it is an unexpected one, the next attempt compares all files with it.
+    fn rebase(&mut self, latest: Option<Checkpoint>, takes_delta: bool) {
+        // Sending the pending delta again will confirm it.
+        let is_pending = self
+            .pending
+            .as_ref()
+            .zip(latest)
+            .is_some_and(|(pending, latest)| pending.save == latest.blob);
+        if self.base != (latest, takes_delta) && !is_pending {
+            (self.base, self.tracked, self.pending) = ((latest, takes_delta), None, None);
+        }
+    }
+
+    /// Takes a cut, makes it pending, and syncs its files. Blocks.
+    fn prepare(&mut self, attempt: &Attempt) -> Result<Cut, String> {
+        let Some((_, tracker)) = &mut self.tracked else {
+            return Ok(Cut::Deferred);
+        };
+        // The managers keep a replica with an inherited directory in this container until they get a save.
+        let is_forced = attempt.shims.is_none() || attempt.marker.inherited || !self.base.1;
+        let (began, cut) = (Instant::now(), tracker.cut(attempt.shims.as_ref(), is_forced));
+        self.rests_until = Some(Instant::now() + MAX_REST.min(began.elapsed() * 2));
+        if let Ok(Cut::Taken(taken)) = cut {
+            let pending = Pending::take(tracker, taken).inspect_err(|_| tracker.scanner.discard());
+            self.pending = Some(pending.map_err(unreadable)?);
+        }
+        // The cut was read from the page cache. Unless the disk has it too, a reboot would bring back files that are older than a save.
+        let flush = mem::take(&mut tracker.scanner.flush);
+        let flushed = attempt.should_flush.then(|| flush.run());
+        let save = self.pending.as_ref().map(|pending| pending.save.id);
+        // A marker that lacks the save only makes the replica start from that save after a reboot.
+        let _ = attempt.marker.record_cut(&attempt.parent, flushed, save);
+        cut
+    }
+
+    /// Gives the pending delta up. Returns a description of the directory's largest files. Blocks.
+    fn abandon(&mut self) -> String {
+        self.pending = None;
+        let Some((_, tracker)) = &mut self.tracked else {
+            return String::new();
+        };
+        tracker.scanner.discard();
+        Survey::of(&tracker.scanner.root).largest_files()
+    }
+
+    /// Records that the pending delta is saved. Blocks.
+    fn confirm(&mut self, saved: Checkpoint, attempt: &Attempt, is_last: bool) {
+        (self.base, self.pending) = ((Some(saved), true), None);
+        self.tracked.iter_mut().for_each(|(_, tracker)| tracker.commit());
+        // With the old marker, the same directory is merely saved again.
+        let _ = Marker::record_save(&attempt.parent, saved, is_last);
+    }
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("cannot read the copy of its changes: {error}")
+}
+
+impl Pending {
+    fn take(tracker: &mut Tracker, taken: Instant) -> io::Result<Self> {
+        let delta = tracker.scanner.draft.take_delta()?;
+        let (batched, count) = match delta.sizes()[..] {
+            [size] if size <= MAX_BATCHED_BYTES as usize => (Some(size as u32), 0),
+            ref sizes => (None, sizes.len()),
+        };
+        Ok(Self {
+            chunks: (0..count)
+                .map(|at| digest::of(&delta.segment(at)?[..]))
+                .collect::<io::Result<_>>()?,
+            delta: Arc::new(delta),
+            batched,
+            save: Blob {
+                id: BlobId(rand::random()),
+                bytes: tracker.scanner.draft.tree().archive_bytes(),
+            },
+            taken,
+            oldest_write: tracker.unsaved_since().unwrap_or(taken),
+            missed: tracker.scanner.missed,
+        })
+    }
+}
+
+type Locked = OwnedMutexGuard<Saver>;
+
+async fn with_lock<T: Send + 'static>(
+    mut saver: Locked,
+    work: impl FnOnce(&mut Saver) -> T + Send + 'static,
+) -> (T, Locked) {
+    blocking(move || (work(&mut saver), saver)).await
+}
+
+impl Actor {
+    /// Tells the managers that a process may write to the directory, and learns how they want it saved.
+    pub(in crate::runner) async fn open_directory(
+        &self,
+        saver: &mut Saver,
+        epoch: Revision,
+    ) -> Result<(), SaveError> {
+        let uplink = &self.context.facilities.uplink;
+        let response = if uplink.protocol() < SAVES_VERSION {
+            CallResponse::NeedsArchive
+        } else {
+            let call = RunnerCall::OpenDirectory {
+                placement: self.id,
+                epoch,
+                restore: saver.restore,
+            };
+            let (mut stream, _place) = uplink.call(&call).await.map_err(SaveError::temporary)?;
+            hear(&mut stream).await?
+        };
+        match response {
+            CallResponse::Opened { latest, takes_delta } => {
+                self.checkpoint.set_latest(latest);
+                saver.rebase(latest, takes_delta);
+                (saver.needs_archive, saver.restore) = (false, None);
+            }
+            CallResponse::NeedsArchive => {
+                *saver = Saver {
+                    needs_archive: true,
+                    ..Saver::default()
+                }
+            }
+            other => return Err(other.into()),
+        }
+        saver.opened = Some(Instant::now());
+        Ok(())
+    }
+
+    /// Saves the changes of an open directory. Returns false if that has to wait, because it needs a pause.
+    pub(in crate::runner) async fn save_changes(
+        &self,
+        mut saver: Locked,
+        attempt: Attempt,
+    ) -> Result<bool, SaveError> {
+        if saver.pending.is_some() {
+            saver = self.send_pending(saver, attempt.clone(), false).await?;
+        }
+        if saver
+            .tracked
+            .as_ref()
+            .is_none_or(|(parent, _)| *parent != attempt.parent)
+        {
+            saver = self.track(saver, attempt.parent.clone()).await?;
+        }
+        let (turn, copy) = (
+            self.context.facilities.saves.cuts.acquire().await,
+            attempt.clone(),
+        );
+        let (cut, saver) = with_lock(saver, move |saver| saver.prepare(&copy)).await;
+        drop(turn);
+        let (cut, is_last) = (cut.map_err(SaveError::permanent)?, attempt.shims.is_none());
+        self.send_pending(saver, attempt, is_last).await?;
+        Ok(cut != Cut::Deferred)
+    }
+
+    /// Begins to follow a directory that was not just restored.
+    async fn track(&self, mut saver: Locked, parent: PathBuf) -> Result<Locked, SaveError> {
+        let (services, mut tree) = (self.context.facilities.clone(), Tree::default());
+        if let (Some(latest), true) = saver.base {
+            match RemoteSave::open(&services, self.id, latest).await {
+                Ok((_, saved)) => tree = saved,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => saver.base.1 = false,
+                Err(error) => {
+                    // The save may have been replaced, or be recorded as lost by the next attempt.
+                    saver.opened = None;
+                    return Err(SaveError::temporary(error_chain(&error)));
+                }
+            }
+        }
+        let track = move |saver: &mut Saver| {
+            let tracker = Tracker::new(&services.saves.watcher, &parent.join(DIR), tree, false);
+            saver.tracked = Some((parent, tracker));
+        };
+        Ok(with_lock(saver, track).await.1)
+    }
+
+    async fn send_pending(
+        &self,
+        mut saver: Locked,
+        attempt: Attempt,
+        is_last: bool,
+    ) -> Result<Locked, SaveError> {
+        let Some(pending) = &saver.pending else {
+            return Ok(saver);
+        };
+        let (after, is_full) = (saver.base.0.map(|latest| latest.version), !saver.base.1);
+        let header = || SaveHeader {
+            placement: self.id,
+            epoch: attempt.marker.epoch,
+            link: SaveLink {
+                save: pending.save,
+                after,
+                is_full,
+                is_last,
+            },
+            batched: pending.batched,
+            age_millis: whole_millis(pending.taken.elapsed()),
+            lag_millis: whole_millis(pending.oldest_write.elapsed()),
+            missed: pending.missed,
+        };
+        match remote::send(&self.context.facilities, &pending.delta, &pending.chunks, header).await {
+            Ok(CallResponse::Saved(saved)) => {
+                self.checkpoint.set_latest(Some(saved));
+                Ok(
+                    with_lock(saver, move |saver| saver.confirm(saved, &attempt, is_last))
+                        .await
+                        .1,
+                )
+            }
+            Ok(CallResponse::Opened { .. } | CallResponse::NeedsArchive) => {
+                (saver.opened, saver.tracked, saver.pending) = (None, None, None);
+                Err(SaveError::temporary("the latest checkpoint has changed".into()))
+            }
+            // The user may make room by deleting some of the files in this delta.
+            Ok(CallResponse::Quota(why)) => {
+                let (largest, _) = with_lock(saver, Saver::abandon).await;
+                Err(SaveError::permanent(format!("{why}; {largest}")))
+            }
+            Ok(other) => Err(other.into()),
+            Err(error) => {
+                with_lock(saver, Saver::abandon).await;
+                Err(SaveError::permanent(unreadable(error)))
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Reads entries through directory descriptors, while their owner may be changing them.
+
+use std::{
+    ffi::{OsStr, OsString},
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use rustix::{
+    fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, statat},
+    io::Errno,
+};
+
+use crate::{
+    model::save::MAX_SAVE_ENTRIES,
+    runner::saves::draft::Draft,
+    save_format::{BLOCK_BYTES, BlockId, HOLE},
+};
+
+/// Small enough to stay in the processor's cache until it is hashed.
+const READ_BYTES: u64 = 16 * BLOCK_BYTES as u64;
+
+/// What shows without reading a file that it has not changed. Programs cannot set the change time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stamp {
+    pub inode: u64,
+    pub size: u64,
+    changed: Duration,
+}
+
+impl Stamp {
+    pub(super) fn of(stat: &Stat) -> Self {
+        Self {
+            inode: stat.st_ino,
+            size: stat.st_size as u64,
+            changed: Duration::new(stat.st_ctime as u64, stat.st_ctime_nsec as u32),
+        }
+    }
+
+    /// Whether the next write will get another time. File systems round it, as in <https://git-scm.com/docs/racy-git>.
+    pub(super) fn is_settled(self) -> bool {
+        let margin = Duration::from_millis(if self.changed.subsec_nanos() == 0 {
+            2_000
+        } else {
+            50
+        });
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .is_ok_and(|now| now.abs_diff(self.changed) > margin)
+    }
+}
+
+pub(in crate::runner::saves) fn open_root(root: &Path) -> io::Result<File> {
+    File::options()
+        .read(true)
+        .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
+        .open(root)
+}
+
+/// Treats an entry as absent if it was removed, or replaced by another type. An event then follows.
+pub(super) fn present<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => Ok(None),
+        other => Ok(Some(other?)),
+    }
+}
+
+pub(in crate::runner::saves) fn stat(parent: &File, name: &OsStr) -> io::Result<Option<(FileType, Stat)>> {
+    let stat = present(statat(parent, name, AtFlags::SYMLINK_NOFOLLOW))?;
+    Ok(stat.map(|stat| (FileType::from_raw_mode(stat.st_mode), stat)))
+}
+
+/// Opens an entry if it has this type.
+pub(in crate::runner::saves) fn open(
+    parent: &File,
+    name: &OsStr,
+    kind: FileType,
+) -> io::Result<Option<(File, Stat)>> {
+    let mut flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    flags.set(OFlags::DIRECTORY, kind == FileType::Directory);
+    let Some(file) = present(openat(parent, name, flags, Mode::empty()))? else {
+        return Ok(None);
+    };
+    let stat = fstat(&file)?;
+    Ok((FileType::from_raw_mode(stat.st_mode) == kind).then(|| (file.into(), stat)))
+}
+
+/// Opens the directory that has `path`, and returns it with the entry's name.
+pub(super) fn open_parent<'a>(root: &File, path: &'a Path) -> io::Result<Option<(File, &'a OsStr)>> {
+    let mut parent = root.try_clone()?;
+    for name in path.parent().into_iter().flatten() {
+        let Some((next, _)) = open(&parent, name, FileType::Directory)? else {
+            return Ok(None);
+        };
+        parent = next;
+    }
+    Ok(path.file_name().map(|name| (parent, name)))
+}
+
+/// The sorted names in a directory, up to one more than the limit.
+pub(in crate::runner::saves) fn list(dir: &File) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in present(Dir::read_from(dir))?
+        .into_iter()
+        .flatten()
+        .take(MAX_SAVE_ENTRIES + 3)
+    {
+        let entry = entry?;
+        let name = entry.file_name().to_bytes();
+        names.extend((!matches!(name, b"." | b"..")).then(|| OsStr::from_bytes(name).to_owned()));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Waits until a rename in this directory has queued its events.
+///
+/// A lookup can see that the old name is gone before inotify reports the new one, and the cut would have neither. The kernel holds the
+/// directory's lock until it has queued both events, and reading the directory takes that lock.
+pub(super) fn await_renames(dir: &File) -> io::Result<()> {
+    present(Dir::read_from(dir))?.and_then(|mut entries| entries.read());
+    Ok(())
+}
+
+/// Whether a file is the [WAL index](https://www.sqlite.org/walformat.html) of the SQLite database next to it. It is always mapped,
+/// and SQLite rebuilds it after a crash.
+pub(super) fn is_sqlite_index(parent: &File, name: &OsStr) -> bool {
+    let database = name.as_bytes().strip_suffix(b"-shm").map(OsStr::from_bytes);
+    let database = database.filter(|name| matches!(stat(parent, name), Ok(Some((FileType::RegularFile, _)))));
+    let (file, mut header) = (
+        database.and_then(|name| open(parent, name, FileType::RegularFile).ok()?),
+        [0; 16],
+    );
+    file.is_some_and(|(mut file, _)| file.read_exact(&mut header).is_ok() && header == *b"SQLite format 3\0")
+}
+
+/// Adds a file's blocks to the draft. Returns them and their size, which is less than in `stat` if the file has shrunk.
+pub(super) fn read_blocks(
+    mut file: &File,
+    stat: &Stat,
+    old: &[BlockId],
+    draft: &mut Draft,
+) -> io::Result<(Vec<BlockId>, u64)> {
+    let (size, block, mut at) = (stat.st_size as u64, BLOCK_BYTES as u64, 0);
+    let is_sparse = (stat.st_blocks as u64) * 512 + READ_BYTES < size;
+    let mut blocks = Vec::with_capacity(size.div_ceil(block) as usize);
+    let mut buffer = vec![0; size.min(READ_BYTES) as usize];
+    while at < size {
+        if is_sparse {
+            let data = match rustix::fs::seek(file, rustix::fs::SeekFrom::Data(at)) {
+                Err(Errno::NXIO) => size,
+                found => found.unwrap_or(at).min(size),
+            };
+            blocks.resize((data / block) as usize, HOLE);
+            at = file.seek(SeekFrom::Start(data / block * block))?;
+        }
+        let (part, mut read) = (&mut buffer[..(size - at).min(READ_BYTES) as usize], 0);
+        while read < part.len()
+            && let more @ 1.. = file.read(&mut part[read..])?
+        {
+            read += more;
+        }
+        for block in part[..read].chunks(BLOCK_BYTES) {
+            blocks.push(draft.add_block(block, old.get(blocks.len()))?);
+        }
+        at += read as u64;
+        if read < part.len() {
+            break;
+        }
+    }
+    Ok((blocks, at))
+}

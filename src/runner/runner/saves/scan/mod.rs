@@ -1,0 +1,430 @@
+//! Reads the dirty paths of a state directory into its draft. Everything here blocks.
+//!
+//! The program may change the directory meanwhile. That never fails a scan: it raises events, and the next scan corrects the draft.
+//! Sockets, pipes and devices are left out, and each name of a hard link is a file of its own.
+
+pub(super) mod files;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    ffi::OsStr,
+    fs::File,
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use rustix::{
+    fs::{FileType, Stat, readlinkat},
+    io::Errno,
+};
+
+use self::files::Stamp;
+use super::{draft::Draft, watch::Subscription};
+use crate::{
+    archive::MAX_PATH_BYTES,
+    model::save::MAX_SAVE_BYTES,
+    runner::checkpoints::flush::Flush,
+    save_format::{self, Entry},
+};
+
+/// The deepest nesting of directories. Each level holds an open file.
+pub(super) const MAX_DEPTH: usize = 100;
+
+/// How thoroughly a dirty path is compared with the draft. All but `Mode` include everything below the path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Check {
+    /// Only a directory's own permissions.
+    Mode,
+    /// The files have just been restored from the draft's tree, and no process has seen them.
+    Restored,
+    /// A file is read if its stamp has changed.
+    Stamp,
+    /// As `Content`, but no change is expected.
+    Audit,
+    /// Every file is read.
+    Content,
+}
+
+impl Check {
+    pub(super) fn raise(self, other: &mut Self) {
+        *other = self.max(*other);
+    }
+}
+
+/// Why a directory cannot be saved.
+#[derive(Debug)]
+pub(super) enum ScanError {
+    /// It exceeds a limit on its size.
+    TooLarge,
+    Other(String),
+}
+
+fn refused(path: &Path, problem: impl std::fmt::Display) -> ScanError {
+    let path: String = path.to_string_lossy().chars().take(200).collect();
+    ScanError::Other(format!(
+        "{:?} {problem}",
+        if path.is_empty() { "." } else { &path }
+    ))
+}
+
+fn failed(path: &Path) -> impl Fn(io::Error) -> ScanError {
+    move |error| refused(path, format_args!("cannot be copied: {error}"))
+}
+
+/// A file as it was last read.
+#[derive(Clone, Copy)]
+struct Seen {
+    stamp: Stamp,
+    is_settled: bool,
+    scan: u64,
+}
+
+/// A state directory, and what is known of its entries.
+pub(super) struct Scanner {
+    pub root: PathBuf,
+    pub draft: Draft,
+    pub watch: Subscription,
+    /// The files and directories whose changes were read, and may not be on the disk yet.
+    pub flush: Flush,
+    /// The number of changed files that only an audit found.
+    pub missed: u32,
+    dirty: BTreeMap<Arc<Path>, Check>,
+    seen: HashMap<Arc<Path>, Seen>,
+    /// The names of each inode in `seen`.
+    names: BTreeSet<(u64, Arc<Path>)>,
+    /// The number of the current scan, the directory's owner then, and the bytes that it has read.
+    scan: u64,
+    owner: u32,
+    bytes_read: u64,
+    /// The files whose other names the current scan has marked.
+    linked: BTreeSet<(u64, Check)>,
+}
+
+impl Scanner {
+    pub(super) fn new(root: PathBuf, draft: Draft, watch: Subscription) -> Self {
+        Self {
+            root,
+            draft,
+            watch,
+            flush: Flush::default(),
+            missed: 0,
+            dirty: BTreeMap::new(),
+            seen: HashMap::new(),
+            names: BTreeSet::new(),
+            scan: 0,
+            owner: 0,
+            bytes_read: 0,
+            linked: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn mark(&mut self, path: Arc<Path>, check: Check) {
+        check.raise(self.dirty.entry(path).or_insert(check));
+    }
+
+    pub(super) fn mark_all(&mut self, check: Check) {
+        self.mark(Path::new("").into(), check);
+    }
+
+    /// Marks all names of a file, and returns whether the draft has any.
+    pub(super) fn mark_inode(&mut self, inode: u64, check: Check) -> bool {
+        let names = self.names_of(inode);
+        names.iter().for_each(|path| self.mark(path.clone(), check));
+        !names.is_empty()
+    }
+
+    /// Marks a file if its stamp has changed since it was read.
+    pub(super) fn mark_if_changed(&mut self, inode: u64) {
+        for path in self.names_of(inode) {
+            let stamp = || {
+                let (parent, name) =
+                    files::open_parent(&files::open_root(&self.root).ok()?, &path).ok()??;
+                Some(Stamp::of(&files::stat(&parent, name).ok()??.1))
+            };
+            if stamp() != self.seen.get(&path).map(|seen| seen.stamp) {
+                self.mark(path, Check::Content);
+            }
+        }
+    }
+
+    fn names_of(&self, inode: u64) -> Vec<Arc<Path>> {
+        let from = self.names.range((inode, Arc::from(Path::new("")))..);
+        from.take_while(|(one, _)| *one == inode)
+            .map(|(_, path)| path.clone())
+            .collect()
+    }
+
+    pub(super) fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// The last known size of the dirty files.
+    pub(super) fn dirty_bytes(&self) -> u64 {
+        self.dirty
+            .keys()
+            .filter_map(|path| self.draft.tree().get(path))
+            .map(Entry::size)
+            .sum()
+    }
+
+    /// Drops the draft's changes, so that the next scan reads them again.
+    pub(super) fn discard(&mut self) {
+        for path in self.draft.discard() {
+            self.forget(&path);
+            if self.draft.tree().get(&path).is_none() {
+                self.watch.unwatch(&path);
+            }
+            self.mark(path, Check::Stamp);
+        }
+    }
+
+    /// Brings the dirty paths up to date, and returns the number of bytes that it read.
+    pub(super) fn scan(&mut self) -> Result<u64, ScanError> {
+        let opened = files::open_root(&self.root).and_then(|root| Ok((root.metadata()?.uid(), root)));
+        let (owner, root) = opened.map_err(failed(Path::new("")))?;
+        (self.scan, self.owner, self.bytes_read) = (self.scan + 1, owner, 0);
+        self.linked.clear();
+        while let Some((path, check)) = self.dirty.pop_first() {
+            self.visit_dirty(&root, &path, check)
+                .inspect_err(|_| self.mark(path, check))?;
+        }
+        Ok(self.bytes_read)
+    }
+
+    fn visit_dirty(&mut self, root: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
+        let Some(above) = path.parent() else {
+            return self.visit_children(root, path, check);
+        };
+        let has_parent = above.as_os_str().is_empty()
+            || matches!(self.draft.tree().get(above), Some(Entry::Directory { .. }));
+        match files::open_parent(root, path).map_err(failed(path))? {
+            Some((parent, name)) if has_parent => {
+                self.visit(&parent, name, path, check)?;
+                files::await_renames(&parent).map_err(failed(path))?;
+            }
+            // The parent has been moved or removed, and its event may not be queued yet.
+            None if has_parent => self.mark(above.into(), Check::Content),
+            // If the parent appears, all of it is read.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn visit_children(&mut self, dir: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
+        self.watch.watch(dir, path);
+        let names = files::list(dir).map_err(failed(path))?;
+        let is_listed = |child: &Path| {
+            names
+                .binary_search_by(|name| Some(&**name).cmp(&child.file_name()))
+                .is_ok()
+        };
+        let is_gone = |child: &&Arc<Path>| child.parent() == Some(path) && !is_listed(child);
+        for gone in Vec::from_iter(self.draft.tree().below(path).filter(is_gone).cloned()) {
+            self.set(dir, &gone, None)?;
+        }
+        for name in &names {
+            self.visit(dir, name, &path.join(name).into(), check)?;
+        }
+        files::await_renames(dir).map_err(failed(path))
+    }
+
+    fn visit(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Arc<Path>,
+        check: Check,
+    ) -> Result<(), ScanError> {
+        let entry = match files::stat(parent, name).map_err(failed(path))? {
+            Some((FileType::Directory, _)) => return self.visit_directory(parent, name, path, check),
+            Some((FileType::RegularFile, stat)) if !files::is_sqlite_index(parent, name) => {
+                if self.is_unchanged(path, &stat, check) {
+                    return Ok(());
+                }
+                self.read_file(parent, name, path, check)?
+            }
+            Some((FileType::Symlink, _)) => match readlinkat(parent, name, Vec::new()) {
+                // It is no longer a link.
+                Err(Errno::INVAL | Errno::NOENT) => None,
+                Err(error) => return Err(failed(path)(error.into())),
+                Ok(target) => Some(Entry::Link {
+                    target: target.into_bytes().into(),
+                }),
+            },
+            _ => None,
+        };
+        self.set(parent, path, entry)
+    }
+
+    fn visit_directory(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Arc<Path>,
+        check: Check,
+    ) -> Result<(), ScanError> {
+        let Some((dir, stat)) = files::open(parent, name, FileType::Directory).map_err(failed(path))? else {
+            return self.set(parent, path, None);
+        };
+        if path.components().count() > MAX_DEPTH {
+            return Err(refused(path, "is nested more than 100 directories deep"));
+        }
+        let (old, new) = (
+            self.draft.tree().get(path),
+            Entry::Directory {
+                mode: stat.st_mode & 0o777,
+            },
+        );
+        let was_directory = matches!(old, Some(Entry::Directory { .. }));
+        if old != Some(&new) || check == Check::Content {
+            self.flush.add(&dir);
+        }
+        self.set(parent, path, Some(new))?;
+        if check == Check::Mode && was_directory {
+            return Ok(());
+        }
+        self.visit_children(&dir, path, check)
+    }
+
+    /// Whether a file need not be read.
+    fn is_unchanged(&mut self, path: &Arc<Path>, stat: &Stat, check: Check) -> bool {
+        let stamp = Stamp::of(stat);
+        if check == Check::Restored
+            && matches!(self.draft.tree().get(path), Some(Entry::File(file)) if file.size == stamp.size)
+        {
+            self.remember(
+                path,
+                Seen {
+                    stamp,
+                    is_settled: stamp.is_settled(),
+                    scan: self.scan,
+                },
+            );
+        }
+        // A file that has changed since this scan read it belongs to the next one.
+        self.seen.get(path).is_some_and(|seen| {
+            seen.scan == self.scan || check <= Check::Stamp && seen.is_settled && seen.stamp == stamp
+        })
+    }
+
+    fn read_file(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Arc<Path>,
+        check: Check,
+    ) -> Result<Option<Entry>, ScanError> {
+        let Some((file, stat)) = files::open(parent, name, FileType::RegularFile).map_err(failed(path))?
+        else {
+            return Ok(None);
+        };
+        let (stamp, before) = (Stamp::of(&stat), self.seen.get(path).copied());
+        let is_settled = stamp.is_settled();
+        if stat.st_nlink > 1 && stat.st_uid != self.owner {
+            return Err(refused(path, "is a hard link to another user's file"));
+        }
+        if stamp.size > MAX_SAVE_BYTES {
+            return Err(ScanError::TooLarge);
+        }
+        let old = self
+            .draft
+            .tree()
+            .get(path)
+            .map(|entry| entry.blocks().to_vec())
+            .unwrap_or_default();
+        let (blocks, size) = files::read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
+        self.bytes_read += size;
+
+        let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);
+        if !has_same_stamp || blocks != old {
+            self.flush.add(&file);
+            // A write raises an event only for the name through which the file was opened.
+            if stat.st_nlink > 1 {
+                self.mark_other_names(stamp.inode, Check::Content);
+            }
+        }
+        if before.is_none_or(|before| before.stamp.inode != stamp.inode) {
+            self.flush.add(parent);
+        }
+        if check == Check::Audit && has_same_stamp && blocks != old {
+            self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
+        }
+        self.remember(
+            path,
+            Seen {
+                stamp,
+                is_settled,
+                scan: self.scan,
+            },
+        );
+        let (mode, modified) = (stat.st_mode & 0o777, stat.st_mtime.try_into().unwrap_or(0));
+        Ok(Some(Entry::File(save_format::File {
+            mode,
+            modified,
+            size,
+            blocks,
+        })))
+    }
+
+    fn set(&mut self, parent: &File, path: &Arc<Path>, entry: Option<Entry>) -> Result<(), ScanError> {
+        let target = if let Some(Entry::Link { target }) = &entry {
+            target.len()
+        } else {
+            0
+        };
+        if entry.is_some() && path.as_os_str().len().max(target) > MAX_PATH_BYTES {
+            self.forget(path);
+            return Err(refused(path, "has a path or link target of more than 1024 bytes"));
+        }
+        if !matches!(entry, Some(Entry::Directory { .. })) {
+            self.watch.unwatch(path);
+            for below in Vec::from_iter(self.draft.tree().below(path).cloned()) {
+                self.watch.unwatch(&below);
+                self.forget(&below);
+                self.draft.set(&below, None);
+            }
+        }
+        let is_file = matches!(entry, Some(Entry::File(_)));
+        if !is_file {
+            self.forget(path);
+        }
+        if self.draft.set(path, entry) && !is_file {
+            self.flush.add(parent);
+        }
+        self.draft
+            .tree()
+            .totals()
+            .fit_during_change()
+            .then_some(())
+            .ok_or(ScanError::TooLarge)
+    }
+
+    fn remember(&mut self, path: &Arc<Path>, seen: Seen) {
+        if self
+            .seen
+            .get(path)
+            .is_none_or(|old| old.stamp.inode != seen.stamp.inode)
+        {
+            self.forget(path);
+            self.names.insert((seen.stamp.inode, path.clone()));
+        }
+        self.seen.insert(path.clone(), seen);
+    }
+
+    fn forget(&mut self, path: &Arc<Path>) {
+        if let Some(Seen { stamp, .. }) = self.seen.remove(path) {
+            self.names.remove(&(stamp.inode, path.clone()));
+            // It may have been written through this name before the name was removed.
+            self.mark_other_names(stamp.inode, Check::Stamp);
+        }
+    }
+
+    /// Marks the names of a file once in a scan, however many they are.
+    fn mark_other_names(&mut self, inode: u64, check: Check) {
+        if self.linked.insert((inode, check)) {
+            self.mark_inode(inode, check);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Finds the files that an agent's processes can change without an inotify event: through a shared mapping, AIO or io_uring.
+//!
+//! It reads [`/proc/PID/maps`](https://man7.org/linux/man-pages/man5/proc_pid_maps.5.html) and `/proc/PID/fd`. Files are identified by
+//! their inode numbers, because they may have been renamed or have several names.
+
+use std::{collections::BTreeSet, fs, io, os::unix::fs::MetadataExt, path::Path};
+
+use nix::{
+    sys::time::TimeSpec,
+    time::clock_getcpuclockid,
+    unistd::{Pid, setfsgid, setfsuid},
+};
+
+use crate::runner::process::{exec, stray::visit_descendants};
+
+/// How the processes of an agent use its state directory.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// The files that may change at any time, without an event or a new timestamp.
+    pub silent: BTreeSet<u64>,
+    /// The files that could be mapped for a moment. The first write through a new mapping changes their timestamps.
+    pub open: BTreeSet<u64>,
+    /// Whether a process cannot be inspected, so that any file may be silent.
+    pub is_unknown: bool,
+    shims: Vec<i32>,
+    /// The processor time of each process, from just before it was inspected.
+    clocks: Vec<(i32, Option<TimeSpec>)>,
+}
+
+impl Usage {
+    /// Inspects the descendants of the shims. `root` is the directory's canonical path. Blocks.
+    pub(super) fn find(root: &Path, shims: Vec<i32>) -> Self {
+        let mut usage = Self::default();
+        let (mut processes, mut seen) = (shims.clone(), BTreeSet::new());
+        // The clocks are read before the children are listed, so that a later child shows in its parent's time.
+        for _ in 0..2 {
+            usage.clocks.extend(
+                processes
+                    .drain(..)
+                    .filter(|pid| seen.insert(*pid))
+                    .map(|pid| (pid, clock(pid))),
+            );
+            for shim in &shims {
+                visit_descendants(Path::new("/proc"), *shim, |pid| processes.push(pid));
+            }
+        }
+        for pid in processes {
+            usage.clocks.extend(seen.insert(pid).then_some((pid, None)));
+            let proc = Path::new("/proc").join(pid.to_string());
+            let inspected = usage
+                .inspect(&proc, root)
+                .or_else(|_| as_owner(&proc, || usage.inspect(&proc, root)));
+            usage.is_unknown |= inspected.is_err() && runs_a_program(&proc);
+        }
+        planted!(MappingMissed => usage.silent.clear(););
+        Self { shims, ..usage }
+    }
+
+    /// Whether none of the processes has run since. They have then neither written nor mapped anything.
+    pub(super) fn is_current(&self, shims: &[i32]) -> bool {
+        self.shims == shims
+            && self
+                .clocks
+                .iter()
+                .all(|(pid, time)| time.is_some() && clock(*pid) == *time)
+    }
+
+    fn inspect(&mut self, proc: &Path, root: &Path) -> io::Result<()> {
+        let (mut has_ring, mut writable) = (false, Vec::new());
+        // Descriptors come first: a file that is mapped and then closed meanwhile is in at least one of the lists.
+        for entry in fs::read_dir(proc.join("fd"))? {
+            let link = entry?.path();
+            let target = match fs::read_link(&link) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                target => target?,
+            };
+            has_ring |= target.as_os_str() == "anon_inode:[io_uring]";
+            // The link's own permissions show how the file was opened.
+            if target.starts_with(root)
+                && fs::symlink_metadata(&link).is_ok_and(|link| link.mode() & 0o200 != 0)
+            {
+                writable.extend(fs::metadata(&link).map(|file| file.ino()));
+            }
+        }
+        let (maps, root) = (fs::read(proc.join("maps"))?, root.to_string_lossy());
+        for line in String::from_utf8_lossy(&maps).lines() {
+            let mut fields = line.splitn(6, ' ');
+            let Some(access) = fields.nth(1).filter(|access| access.ends_with('s')) else {
+                continue;
+            };
+            let inode = fields.nth(2).and_then(|inode| inode.parse::<u64>().ok());
+            let path = fields.next().unwrap_or_default().trim_start();
+            has_ring |= path.starts_with("/[aio]") || path == "anon_inode:[io_uring]";
+            let set = if access.contains('w') {
+                &mut self.silent
+            } else {
+                &mut self.open
+            };
+            set.extend(inode.filter(|_| path.starts_with(&*root)));
+        }
+        if has_ring {
+            &mut self.silent
+        } else {
+            &mut self.open
+        }
+        .extend(writable);
+        Ok(())
+    }
+}
+
+fn clock(pid: i32) -> Option<TimeSpec> {
+    clock_getcpuclockid(Pid::from_raw(pid)).ok()?.now().ok()
+}
+
+/// Runs `read` with the process's user and group, on this thread only. In a container, root lacks `CAP_SYS_PTRACE`.
+fn as_owner(proc: &Path, read: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let owner = fs::metadata(proc)?;
+    let (group, user) = (setfsgid(owner.gid().into()), setfsuid(owner.uid().into()));
+    let result = read();
+    setfsuid(user);
+    setfsgid(group);
+    result
+}
+
+/// False for a process that is exiting, and for the child of a shim that has yet to execute its program.
+fn runs_a_program(proc: &Path) -> bool {
+    let line = fs::read(proc.join("cmdline")).unwrap_or_default();
+    !line.is_empty() && line.split(|byte| *byte == 0).nth(1) != Some(exec::SUBCOMMAND.as_bytes())
+}

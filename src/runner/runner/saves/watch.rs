@@ -1,0 +1,233 @@
+//! Collects the names that [inotify](https://man7.org/linux/man-pages/man7/inotify.7.html) reports as changed.
+//!
+//! All directories of a runner share one instance, because a user has only 128 by default. A thread keeps the kernel's queue short.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    ffi::{OsStr, OsString},
+    fs::File,
+    io,
+    mem::{self, MaybeUninit},
+    os::{
+        fd::{AsFd, AsRawFd, OwnedFd},
+        unix::ffi::OsStrExt,
+    },
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    thread,
+    time::{Duration, Instant},
+};
+
+use nix::poll::{PollFd, PollFlags, poll};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+
+use super::scan::Check;
+
+/// With more changed names than this, a directory is scanned instead.
+const MAX_NAMES: usize = 50_000;
+
+/// The pause between the thread's reads, in which the kernel merges repeated events.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The smallest event.
+const EVENT_BYTES: u64 = 16;
+
+/// A runner's inotify instance, which is created with the first watch.
+#[derive(Default)]
+pub(super) struct Watcher(Mutex<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    instance: Option<Arc<OwnedFd>>,
+    /// Each watch descriptor with its subscribers. Two placements of a replica may briefly watch the same directory.
+    watches: BTreeSet<(i32, u64)>,
+    events: HashMap<u64, Events>,
+    last_id: u64,
+}
+
+#[derive(Default)]
+struct Events {
+    names: HashMap<(i32, OsString), Check>,
+    has_overflowed: bool,
+    /// When the first and the last of them were read.
+    times: Option<(Instant, Instant)>,
+}
+
+impl Events {
+    /// `None` stands for events that were lost.
+    fn add(&mut self, event: Option<((i32, OsString), Check)>, now: Instant) {
+        self.times = Some((self.times.map_or(now, |(first, _)| first), now));
+        match event.filter(|_| self.names.len() < MAX_NAMES) {
+            Some((name, check)) => check.raise(self.names.entry(name).or_insert(check)),
+            None => self.has_overflowed = true,
+        }
+    }
+}
+
+impl Watcher {
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn subscribe(self: &Arc<Self>) -> Subscription {
+        let mut shared = self.lock();
+        shared.last_id += 1;
+        let id = shared.last_id;
+        shared.events.insert(id, Events::default());
+        Subscription {
+            watcher: self.clone(),
+            id,
+            paths: HashMap::new(),
+            descriptors: BTreeMap::new(),
+            unwatched: BTreeSet::new(),
+        }
+    }
+
+    fn add(self: &Arc<Self>, dir: &File, subscriber: u64) -> io::Result<i32> {
+        // The lock keeps the thread from reading an event before its subscriber is known.
+        let mut shared = self.lock();
+        let instance = match shared.instance.clone() {
+            Some(instance) => instance,
+            None => {
+                let instance = Arc::new(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?);
+                let (watcher, polled) = (Arc::downgrade(self), instance.clone());
+                thread::Builder::new()
+                    .name("inotify".into())
+                    .spawn(move || keep_draining(&watcher, &polled))?;
+                shared.instance.insert(instance).clone()
+            }
+        };
+        // A file is closed only after its last mapping, whose writes raise no event.
+        let written = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB;
+        let flags = written | WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+        // The agent could replace a part of the directory's own path with a link.
+        let descriptor = inotify::add_watch(&instance, format!("/proc/self/fd/{}", dir.as_raw_fd()), flags)?;
+        shared.watches.insert((descriptor, subscriber));
+        Ok(descriptor)
+    }
+
+    fn remove(&self, descriptor: i32, subscriber: u64) {
+        let mut shared = self.lock();
+        shared.watches.remove(&(descriptor, subscriber));
+        if let Some(instance) = shared
+            .instance
+            .as_ref()
+            .filter(|_| subscribers(&shared.watches, descriptor).next().is_none())
+        {
+            // The kernel has already removed the watch of a deleted directory.
+            let _ = inotify::remove_watch(instance, descriptor);
+        }
+    }
+}
+
+fn subscribers(watches: &BTreeSet<(i32, u64)>, descriptor: i32) -> impl Iterator<Item = u64> {
+    watches
+        .range((descriptor, 0)..=(descriptor, u64::MAX))
+        .map(|(_, id)| *id)
+}
+
+fn keep_draining(watcher: &Weak<Watcher>, instance: &OwnedFd) {
+    while watcher.upgrade().map(|watcher| watcher.lock().drain()).is_some() {
+        thread::sleep(PAUSE);
+        // The timeout lets the thread end after its watcher.
+        let _ = poll(&mut [PollFd::new(instance.as_fd(), PollFlags::POLLIN)], 5_000_u16);
+    }
+}
+
+impl Shared {
+    /// Reads at least all events that are queued now. It returns even if programs keep adding more.
+    fn drain(&mut self) {
+        let Some(instance) = &self.instance else { return };
+        let mut left = rustix::io::ioctl_fionread(instance).unwrap_or(u64::MAX) / EVENT_BYTES;
+        let (mut buffer, now) = ([MaybeUninit::uninit(); 8 << 10], Instant::now());
+        let mut reader = inotify::Reader::new(instance, &mut buffer);
+        while (left > 0 || !reader.is_buffer_empty())
+            && let Ok(event) = reader.next()
+        {
+            left = left.saturating_sub(1);
+            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
+                self.events.values_mut().for_each(|events| events.add(None, now));
+            }
+            // The parent of a directory reports what happens to the directory itself.
+            let Some(name) = event.file_name() else { continue };
+            let is_mode = event.events() == ReadFlags::ATTRIB | ReadFlags::ISDIR;
+            let check = if is_mode { Check::Mode } else { Check::Content };
+            for id in subscribers(&self.watches, event.wd()) {
+                let name = (event.wd(), OsStr::from_bytes(name.to_bytes()).to_owned());
+                self.events.entry(id).or_default().add(Some((name, check)), now);
+            }
+        }
+    }
+}
+
+/// The watches of one state directory.
+pub(super) struct Subscription {
+    watcher: Arc<Watcher>,
+    id: u64,
+    /// Where each watched directory was last found.
+    paths: HashMap<i32, Arc<Path>>,
+    descriptors: BTreeMap<Arc<Path>, i32>,
+    unwatched: BTreeSet<Arc<Path>>,
+}
+
+impl Subscription {
+    /// Watches an open directory. Call it before listing the directory, so that each entry is in the list or in an event.
+    pub(super) fn watch(&mut self, dir: &File, path: &Arc<Path>) {
+        let added = self.watcher.add(dir, self.id).ok();
+        if added.is_none() || self.descriptors.get(path) != added.as_ref() {
+            self.unwatch(path);
+        }
+        let Some(descriptor) = added else {
+            self.unwatched.insert(path.clone());
+            return;
+        };
+        // A renamed directory keeps its descriptor, which must outlive the removal of its old path.
+        if let Some(old) = self.paths.insert(descriptor, path.clone()) {
+            self.descriptors.remove(&old);
+        }
+        self.descriptors.insert(path.clone(), descriptor);
+    }
+
+    pub(super) fn unwatch(&mut self, path: &Path) {
+        self.unwatched.remove(path);
+        if let Some(descriptor) = self.descriptors.remove(path) {
+            self.paths.remove(&descriptor);
+            self.watcher.remove(descriptor, self.id);
+        }
+    }
+
+    /// Whether every directory has a watch.
+    pub(super) fn is_complete(&self) -> bool {
+        self.unwatched.is_empty()
+    }
+
+    /// The times of the first and the last event that have not been taken.
+    pub(super) fn pending(&self) -> Option<(Instant, Instant)> {
+        self.watcher.lock().events.get(&self.id)?.times
+    }
+
+    /// Returns the paths that were changed by all system calls that have returned, and the time of the first change.
+    pub(super) fn take(&mut self) -> (Vec<(Arc<Path>, Check)>, Option<Instant>) {
+        let events = {
+            let mut shared = self.watcher.lock();
+            shared.drain();
+            mem::take(shared.events.entry(self.id).or_default())
+        };
+        let named = events.names.into_iter();
+        let named =
+            named.filter_map(|((dir, name), check)| Some((self.paths.get(&dir)?.join(name).into(), check)));
+        let all = events
+            .has_overflowed
+            .then(|| (Path::new("").into(), Check::Stamp));
+        (named.chain(all).collect(), events.times.map(|(first, _)| first))
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.paths
+            .keys()
+            .for_each(|descriptor| self.watcher.remove(*descriptor, self.id));
+        self.watcher.lock().events.remove(&self.id);
+    }
+}

@@ -1,0 +1,112 @@
+//! Reports each start of a replica from a save that may lack the last writes of its previous process.
+//!
+//! A runner *opens* a state directory before it starts a process, and the save after the process's exit closes it. If a directory is
+//! opened while another one of the replica is still open, the writes since the latest save are not in it. Nobody can tell whether a
+//! dead machine had any such writes, so an idle replica is reported too.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    command::{Outcome, Writer},
+    model::{AgentId, ContainerId, ReplicaId, Timestamp, save::WentBack},
+    state::{Decision, State},
+};
+
+/// How long a replica that went back is listed as a problem.
+const RECENT: Duration = Duration::from_secs(3600);
+
+/// The use of one replica's state directory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct DirectoryUse {
+    /// The container whose directory may be newer than the latest save.
+    open_in: Option<ContainerId>,
+    /// The runner's number for the last restore.
+    restore: Option<u64>,
+    went_back: Option<WentBack>,
+}
+
+impl State {
+    pub(super) fn open_directory(
+        &mut self,
+        replica: ReplicaId,
+        writer: Writer,
+        restore: Option<u64>,
+    ) -> Decision {
+        self.may_save(replica, Some(writer))?;
+        if self.is_directory_open(replica, restore) {
+            return Ok(Outcome::Done);
+        }
+        let mut used = self.directory_use(replica);
+        if used.open_in.is_some() {
+            let went_back = WentBack {
+                at: self.now,
+                saved_at: self.checkpoint(replica).map(|latest| latest.at),
+            };
+            used.went_back = Some(went_back);
+            self.touch_agent(replica.agent);
+            self.report_loss(replica, &went_back.describe());
+        }
+        self.directories.insert(replica, DirectoryUse { restore, ..used });
+        self.set_writing(replica, true);
+        Ok(Outcome::Done)
+    }
+
+    /// Whether the directory of the active placement is already recorded as open.
+    #[doc(hidden)]
+    pub fn is_directory_open(&self, replica: ReplicaId, restore: Option<u64>) -> bool {
+        let used = self.directory_use(replica);
+        used.open_in == self.active(replica).map(|one| one.container)
+            && (restore.is_none() || restore == used.restore)
+    }
+
+    /// Records whether the active placement may have writes that are not in the latest checkpoint.
+    pub(super) fn set_writing(&mut self, replica: ReplicaId, is_writing: bool) {
+        let open_in = self
+            .active(replica)
+            .filter(|_| is_writing)
+            .map(|one| one.container);
+        let used = self.directory_use(replica);
+        if used.open_in != open_in {
+            self.directories.insert(replica, DirectoryUse { open_in, ..used });
+        }
+    }
+
+    fn directory_use(&self, replica: ReplicaId) -> DirectoryUse {
+        self.directories.get(&replica).copied().unwrap_or_default()
+    }
+
+    /// The last time that a replica went back.
+    #[doc(hidden)]
+    pub fn went_back(&self, replica: ReplicaId) -> Option<WentBack> {
+        self.directory_use(replica).went_back
+    }
+
+    /// The replicas that went back in the last hour.
+    #[doc(hidden)]
+    pub fn recently_went_back(&self, now: Timestamp) -> impl Iterator<Item = (ReplicaId, WentBack)> {
+        let all = self
+            .directories
+            .iter()
+            .filter_map(|(replica, used)| Some((*replica, used.went_back?)));
+        all.filter(move |(_, one)| now.since(one.at) < RECENT)
+    }
+
+    pub(super) fn is_writing(&self, replica: ReplicaId) -> bool {
+        self.directory_use(replica).open_in.is_some()
+    }
+
+    pub(super) fn directories_of(&self, agent: AgentId) -> impl Iterator<Item = ReplicaId> {
+        let of = |ordinal| ReplicaId { agent, ordinal };
+        self.directories
+            .range(of(0)..=of(u32::MAX))
+            .map(|(replica, _)| *replica)
+    }
+
+    pub(super) fn drop_directories(&mut self, agent: AgentId) {
+        for replica in Vec::from_iter(self.directories_of(agent)) {
+            self.directories.remove(&replica);
+        }
+    }
+}
