@@ -21,6 +21,7 @@ mod namespaces;
 mod processes;
 mod python;
 mod python_modules;
+mod saves;
 mod setup;
 mod sso;
 mod stage;

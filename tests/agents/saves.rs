@@ -1,0 +1,79 @@
+//! Incremental saves of real programs. The tests are in `tests/saves`, and start a `quorate dev` of their own.
+
+use std::process::Command;
+
+use crate::{
+    python::{at, passes},
+    stage::QUORATE,
+    support::{
+        ports::Ports,
+        tools::{installed, require_root},
+    },
+};
+
+fn run(name: &str) {
+    let ports = Ports::take(30);
+    passes(
+        Command::new(at("tests/saves/run"))
+            .args(["-m", "unittest", "--verbose", name])
+            .env("QUORATE_PROGRAM", QUORATE)
+            .env("QUORATE_PORT", ports.first.to_string()),
+    );
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn sqlite_survives_its_machine() {
+    require_root();
+    run("test_programs.Sqlite");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, Redis"]
+fn redis_survives_its_machine() {
+    require_root();
+    run("test_programs.Redis");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, PostgreSQL"]
+fn postgresql_survives_its_machine() {
+    require_root();
+    run("test_programs.Postgres");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, LMDB"]
+fn lmdb_survives_its_machine() {
+    require_root();
+    installed("lmdb/installed");
+    run("test_programs.Lmdb");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, git"]
+fn git_survives_its_machine() {
+    require_root();
+    run("test_programs.Git");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, io_uring"]
+fn asynchronous_writes_are_saved() {
+    require_root();
+    run("test_detection.Rings");
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn mapped_writes_are_saved_without_ptrace() {
+    require_root();
+    run("test_detection.Mappings");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, user namespaces"]
+fn a_directory_is_polled_without_inotify_watches() {
+    require_root();
+    run("test_detection.Polling");
+}
