@@ -89,6 +89,9 @@ class Process:
 class Cluster:
     """The processes and files of one cluster. `temporary_cluster` creates it and cleans up."""
 
+    # The binary that `start` was given.
+    first_binary: Path
+
     def __init__(self, directory: Path, first_port: int) -> None:
         self.directory = directory
         self.managers: dict[int, Process] = {}
@@ -105,6 +108,7 @@ class Cluster:
 
     def start(self, binary: Path, manager_settings: Sequence[str] = (), runner_settings: Sequence[str] = ()) -> None:
         """Starts everything with a binary from `add_binary`. The settings are arguments of `--set`."""
+        self.first_binary = binary
         self.cli(binary, "cluster", "init", "--out", self._bundle)
         self._tls.load_verify_locations(self._bundle / "ca.pem")
         for manager in MANAGERS:
@@ -114,13 +118,17 @@ class Cluster:
             self.managers[manager] = Process(self.directory, f"manager-{manager}", args)
             self.managers[manager].start(binary)
         self.wait_healthy()
+        self.add_runners(RUNNERS, binary, runner_settings)
+
+    def add_runners(self, names: Sequence[str], binary: Path, settings: Sequence[str] = ()) -> None:
         sessions = ",".join(f"127.0.0.1:{port + 2}" for port in self._ports.values())
-        for name in RUNNERS:
+        for name in names:
             args = ["runner", "--managers", sessions, "--join-token-file", self._bundle / "join.token"]
-            args += [f"--set={one}" for one in (f"labels.runner={name}", *runner_settings)]
+            args += [f"--set={one}" for one in (f"labels.runner={name}", *settings)]
             self.runners[name] = Process(self.directory, name, args)
             self.runners[name].start(binary)
-        until("the runners are ready", lambda: [one["state"] for one in self.items("containers")] == ["ready"] * len(RUNNERS))
+        ready = ["ready"] * len(self.runners)
+        until("the runners are ready", lambda: [one["state"] for one in self.items("containers")] == ready)
 
     def _config(self, manager: int) -> str:
         port = self._ports[manager]

@@ -12,7 +12,8 @@ from typing import Any, ClassVar, Protocol
 
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster
-from harness import Failure, progress, require, until
+from harness import progress, require, require_finalize_advice, until
+from saves import Version4
 
 IDLE = {"command": "/bin/sleep", "args": ["100000"], "mailbox": {"ack_seconds": 600}}
 
@@ -51,16 +52,6 @@ def contains(whole: object, part: object) -> bool:
     if isinstance(whole, dict) and isinstance(part, dict):
         return all(contains(whole.get(key), value) for key, value in part.items())
     return whole == part
-
-
-def require_finalize_advice(uses: dict[str, Callable[[], object]]) -> None:
-    for what, use in uses.items():
-        try:
-            use()
-        except Failure as failure:
-            require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
-        else:
-            raise Failure(f"{what} was accepted before the cluster was finalized")
 
 
 class Version2:
@@ -241,7 +232,7 @@ class Version3:
 
 
 # By cluster version. A new version needs an entry.
-FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3}
+FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3, 4: Version4}
 
 
 def between(cluster: Cluster, binary: Path, after: int, up_to: int) -> list[Features]:

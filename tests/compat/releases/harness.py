@@ -30,6 +30,16 @@ def require(condition: object, message: str) -> None:
         raise Failure(message)
 
 
+def require_finalize_advice(uses: dict[str, Callable[[], object]]) -> None:
+    for what, use in uses.items():
+        try:
+            use()
+        except Failure as failure:
+            require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
+        else:
+            raise Failure(f"{what} was accepted before the cluster was finalized")
+
+
 def environment() -> dict[str, str]:
     """Returns the caller's environment without the settings that could select another cluster."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "XDG_"))}
