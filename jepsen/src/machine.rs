@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use crate::cluster::{self, Clock};
-use crate::disk::Disk;
+use crate::disk::{Disk, Volume};
 use crate::nemesis::Tools;
 use crate::net::{self, NetworkKind};
 
@@ -31,6 +31,7 @@ pub struct Machine {
     /// Why it is not namespaces.
     why: Option<String>,
     disks: OnceLock<Option<String>>,
+    volumes: OnceLock<Option<String>>,
     engines: OnceLock<Option<String>>,
 }
 
@@ -65,6 +66,7 @@ impl Machine {
             static_binary: static_binary.transpose()?,
             why,
             disks: OnceLock::new(),
+            volumes: OnceLock::new(),
             engines: OnceLock::new(),
         })
     }
@@ -102,6 +104,12 @@ impl Machine {
         let disks = || Disk::permitted().err().map(|why| format!("{why:#}"));
         if tools.disks
             && let Some(why) = self.disks.get_or_init(disks)
+        {
+            return Some(why.clone());
+        }
+        let volumes = || Volume::permitted().err().map(|why| format!("{why:#}"));
+        if tools.volumes
+            && let Some(why) = self.volumes.get_or_init(volumes)
         {
             return Some(why.clone());
         }

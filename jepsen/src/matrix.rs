@@ -7,7 +7,7 @@ use crate::machine::Machine;
 use crate::nemesis::{BLOB_ALL, Plan, RESPAWN, RESTORE};
 use crate::options::{MatrixOptions, RunOptions};
 use crate::run::{Outcome, run};
-use crate::workload::{AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, MOVES, ROLLOUTS};
+use crate::workload::{AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, FILES, MOVES, ROLLOUTS};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -165,6 +165,30 @@ const SERVICE_SETS: [(&str, &[&str], bool); 8] = [
     ),
 ];
 
+/// The fault sets that only `files` has.
+const FILE_SETS: [(&str, &[&str], bool); 5] = [
+    (
+        "files, machines die and reboot",
+        &["host-death", "host-reboot-in-place"],
+        true,
+    ),
+    ("files, reboots", &["host-reboot", "host-blackout"], false),
+    (
+        "files, machines' disks full",
+        &["host-disk-full", "host-death"],
+        false,
+    ),
+    ("files, quota full", &["quota"], false),
+    (
+        "files, machines and managers",
+        &["host-death", "kill-all", "partition-leader", "power-all", RESPAWN],
+        false,
+    ),
+];
+
+/// The faults under which `files` does not run: two destroy saves on purpose, and an engine's containers have no Python.
+const NOT_FOR_FILES: [&str; 5] = [RESTORE, BLOB_ALL, "engine", "container", "adoption"];
+
 /// One run of the matrix.
 struct Set {
     name: String,
@@ -173,7 +197,7 @@ struct Set {
     is_quick: bool,
 }
 
-/// The runs of the tables above, and `bank` under each of their distinct fault sets that needs no application.
+/// The runs of the tables above, and `bank` and `files` under each of their distinct fault sets that needs no application.
 fn sets() -> Vec<Set> {
     let all = SETS.into_iter().map(|set| ("all", set));
     let all = all
@@ -200,6 +224,16 @@ fn sets() -> Vec<Set> {
             });
         }
     }
+    let is_excluded = |fault: &&str| NOT_FOR_FILES.iter().any(|name| fault.starts_with(name));
+    let shared = bank.iter().filter(|set| !set.faults.iter().any(is_excluded));
+    let shared = shared.map(|set| (format!("{FILES}, {}", set.faults.join("+")), set.faults, false));
+    let own = FILE_SETS.map(|(name, faults, is_quick)| (name.to_owned(), faults, is_quick));
+    sets.extend(own.into_iter().chain(shared).map(|(name, faults, is_quick)| Set {
+        name,
+        workloads: FILES,
+        faults,
+        is_quick,
+    }));
     sets.append(&mut bank);
     sets.extend(SERVICE_SETS.map(|(name, faults, is_quick)| Set {
         name: name.to_owned(),
@@ -389,7 +423,10 @@ mod tests {
     #[test]
     fn the_bank_runs_once_under_every_fault_set_and_once_in_the_quick_matrix() {
         let (bank, others): (Vec<_>, Vec<_>) = sets().into_iter().partition(|set| set.workloads == BANK);
-        for other in others.iter().filter(|set| set.workloads != AVAILABILITY) {
+        for other in others
+            .iter()
+            .filter(|set| ![AVAILABILITY, FILES].contains(&set.workloads))
+        {
             let runs = bank.iter().filter(|set| set.faults == other.faults).count();
             assert_eq!(runs, 1, "{}", other.name);
         }

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Exit, Needs, Watch, Watched};
 use crate::history::Recorder;
 use crate::judge;
 use crate::machine::Machine;
-use crate::nemesis::{Lane, LeftOut, NemesisContext, Plan, RECOVERS_WITHIN, Strike, drive};
+use crate::nemesis::{Lane, LeftOut, NemesisContext, Plan, RECOVERS_WITHIN, SMALL_QUOTA, Strike, drive};
 use crate::options::RunOptions;
 use crate::report;
 use crate::workload::{self, AgentFiles, Pace, Workload, WorkloadContext};
@@ -78,6 +78,11 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         service || !plan.tools.service,
         "these faults need `--workload availability`"
     );
+    let files = workloads.iter().any(|one| one.name() == workload::FILES);
+    ensure!(
+        files || !(plan.tools.volumes || plan.tools.quota),
+        "these faults need `--workload files`"
+    );
     let binary = binary(options.binary.as_deref())?;
     let dir = directory(options, seed)?;
     eprintln!(
@@ -107,10 +112,11 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         settings.extend(binary.map(|path| format!("adoption.binary={}", path.display())));
     }
     let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
-    if runs(workload::ROLLOUTS) || runs(workload::BANK) {
+    if runs(workload::ROLLOUTS) || runs(workload::BANK) || files {
         // These write little, and their runs need snapshots too.
         settings.push("raft.snapshot_every=100".to_owned());
     }
+    settings.extend(plan.tools.quota.then(|| SMALL_QUOTA.to_owned()));
     settings.extend(options.set.iter().cloned());
     let agents_run = [
         workload::CONTAINERS,
@@ -119,6 +125,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::BUNDLES,
         workload::BANK,
         workload::BACKLOG,
+        workload::FILES,
     ]
     .into_iter()
     .any(runs);
@@ -135,6 +142,8 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         engine: plan.tools.engines,
         agent_files: agent_files.clone(),
         service,
+        files,
+        volumes: plan.tools.volumes,
         disks: plan.tools.disks,
         clocks: plan.tools.clocks,
         environment: options.planted.iter().map(|name| planted(name)).collect(),
@@ -161,7 +170,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         engine.end().await?;
     }
     for runner in &test.cluster.runners {
-        if service {
+        if service || files {
             runner.kill_with_agents().await?;
         }
         runner.kill().await?;
@@ -169,7 +178,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
     for node in &test.cluster.nodes {
         node.kill().await?;
     }
-    test.clean_up(&dir, outcome.passed);
+    test.cluster.clean_up(outcome.passed);
     Ok(outcome)
 }
 
@@ -437,36 +446,4 @@ impl Test<'_> {
             recovered_in: events.recovery.ok(),
         })
     }
-
-    /// What was kept on disks is needed only where something is to be found out.
-    fn clean_up(&self, dir: &Path, passed: bool) {
-        for node in &self.cluster.nodes {
-            let (data, kept) = (
-                node.data(),
-                dir.join(format!("node-{}/data-at-the-end", node.number)),
-            );
-            let done = if passed {
-                node.wipe()
-            } else {
-                copy_all(&data, &kept)
-            };
-            if let Err(error) = done {
-                eprintln!("the data of node {}: {error:#}", node.number);
-            }
-        }
-    }
-}
-
-fn copy_all(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_all(&entry.path(), &target)?;
-        } else {
-            fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
 }

@@ -13,6 +13,7 @@ pub mod checkpoints;
 pub mod containers;
 pub mod deploys;
 pub mod enough;
+pub mod files;
 mod floor;
 pub mod freshness;
 pub mod last;

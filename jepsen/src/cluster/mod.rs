@@ -40,7 +40,7 @@ pub use self::watch::{Watch, Watched};
 use crate::disk::Disk;
 use crate::history::Recorder;
 use crate::net::{self, Network};
-use crate::workload::{AgentFiles, Endpoint, Streaks};
+use crate::workload::{AgentFiles, Endpoint, SQLITE_AGENTS, Streaks};
 
 /// How often the supervisor looks after its managers, and how long it waits before it starts one again.
 const SUPERVISE_EVERY: Duration = Duration::from_millis(200);
@@ -62,6 +62,10 @@ pub struct Needs {
     pub agent_files: AgentFiles,
     /// Whether managers have gateways, and runners are grouped into machines.
     pub service: bool,
+    /// Whether the `files` workload runs, which also needs gateways.
+    pub files: bool,
+    /// Whether each runner is a machine with its own disk.
+    pub volumes: bool,
     pub disks: bool,
     pub clocks: bool,
     /// Environment of every manager.
@@ -96,6 +100,7 @@ pub struct Cluster {
     pub agent_files: AgentFiles,
     pub streaks: Arc<Streaks>,
     service: bool,
+    files: bool,
     // Last: whatever was not undone before is undone when everything else is gone.
     _ledger: Arc<Ledger>,
 }
@@ -133,7 +138,7 @@ impl Cluster {
             ledger: Arc::clone(&ledger),
             environment: needs.environment.clone(),
             settings: needs.settings.clone(),
-            service: needs.service,
+            service: needs.service || needs.files,
             network: Arc::clone(&network),
         };
         let mut nodes = Vec::new();
@@ -170,7 +175,11 @@ impl Cluster {
                 let machine = needs
                     .service
                     .then(|| format!("machine-{}", 1 + at / RUNNERS_PER_MACHINE));
-                Runner::new(dir, setup.clone(), (*node, machine), &founders).map(Arc::new)
+                let mut runner = Runner::new(dir, setup.clone(), (*node, machine), &founders)?;
+                if needs.volumes {
+                    runner.make_machine()?;
+                }
+                Ok(Arc::new(runner))
             })
             .collect::<Result<_>>()?;
         let urls: Vec<_> = founders
@@ -209,6 +218,7 @@ impl Cluster {
             agent_files: needs.agent_files.clone(),
             streaks: Arc::default(),
             service: needs.service,
+            files: needs.files,
             _ledger: ledger,
         });
         cluster.found().await?;
@@ -258,6 +268,9 @@ impl Cluster {
     pub async fn await_service(&self, limit: Duration) {
         if self.service {
             self.streaks.await_recovery(&crate::service::AGENTS, limit).await;
+        }
+        if self.files {
+            self.streaks.await_success(&SQLITE_AGENTS, limit).await;
         }
     }
 
@@ -359,6 +372,9 @@ impl Cluster {
             }
         }
         for runner in &self.runners {
+            if let Some(volume) = &runner.volume {
+                volume.make_room()?;
+            }
             runner.resume().await;
             runner.start().await?;
         }

@@ -1,7 +1,13 @@
 //! Where managers and runners leave anything on a disk.
 
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+
 use super::Cluster;
 use crate::canary::{SearchedPath, Source};
+use crate::disk::Volume;
 
 impl Cluster {
     /// The files and directories in which no secret may stand in the clear.
@@ -16,4 +22,42 @@ impl Cluster {
         let all = logs.chain(managers).chain(runners);
         all.map(|(source, path)| SearchedPath { source, path }).collect()
     }
+
+    /// What was kept on disks is needed only where something is to be found out.
+    pub fn clean_up(&self, passed: bool) {
+        if passed {
+            self.runners
+                .iter()
+                .filter_map(|runner| runner.volume.as_ref())
+                .for_each(Volume::discard);
+        }
+        for node in &self.nodes {
+            let (data, kept) = (
+                node.data(),
+                self.dir.join(format!("node-{}/data-at-the-end", node.number)),
+            );
+            let done = if passed {
+                node.wipe()
+            } else {
+                copy_all(&data, &kept)
+            };
+            if let Err(error) = done {
+                eprintln!("the data of node {}: {error:#}", node.number);
+            }
+        }
+    }
+}
+
+fn copy_all(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_all(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
 }

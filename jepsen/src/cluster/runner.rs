@@ -3,15 +3,24 @@
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tokio::{process::Command, sync::Mutex};
+use tokio::{process::Command, sync::Mutex, task::spawn_blocking, time::sleep};
 
 use super::bundle::{self, SESSIONS};
+use super::ledger::Started;
 use super::node::NodeSetup;
 use super::process::Process;
+use crate::disk::Volume;
+
+/// The file with the boot id of a runner that is a machine.
+const BOOT_ID: &str = "boot_id";
+
+/// Runs a command with the boot id in the file `$0`. It needs a mount namespace of its own.
+const WITH_BOOT_ID: &str = r#"mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@""#;
 
 /// A container, as far as the cluster is concerned: its runner, and the agents that this starts.
 pub struct Runner {
@@ -21,11 +30,15 @@ pub struct Runner {
     pub name: String,
     /// The name of its machine, if the run has machines.
     pub machine: Option<String>,
+    /// Its data directory, if the run cuts the power of machines or fills their disks.
+    pub volume: Option<Volume>,
     dir: PathBuf,
     setup: NodeSetup,
     /// Where managers take sessions; another one first for each runner.
     managers: Vec<String>,
     process: Mutex<Option<Process>>,
+    /// The processes that were below it when it was killed. Its successor adopts them, but is not their parent.
+    orphans: Mutex<Vec<Started>>,
 }
 
 impl Runner {
@@ -53,7 +66,37 @@ impl Runner {
             setup,
             managers,
             process: Mutex::default(),
+            orphans: Mutex::default(),
+            volume: None,
         })
+    }
+
+    /// Gives it a disk, a boot id and a machine name of its own.
+    pub(super) fn make_machine(&mut self) -> Result<()> {
+        self.volume = Some(Volume::create(&self.dir, &self.setup.ledger)?);
+        self.machine
+            .get_or_insert_with(|| format!("machine-{}", self.node));
+        self.renew_boot_id()
+    }
+
+    fn renew_boot_id(&self) -> Result<()> {
+        let id = fs::read("/proc/sys/kernel/random/uuid")?;
+        fs::write(self.dir.join(BOOT_ID), id).context("a boot id cannot be written")
+    }
+
+    /// Kills all its processes and drops their unsynced writes, so that its next start follows a reboot. Returns whether it ran,
+    /// and unsynced data was lost.
+    ///
+    /// # Errors
+    /// It is not a machine, or its disk cannot be mounted again.
+    pub async fn cut_power(&self) -> Result<bool> {
+        let volume = self.volume.clone().context("the runner has no disk of its own")?;
+        let ran = self.kill_with_agents().await?.is_some();
+        while self.orphans.lock().await.iter().any(|one| one.runs()) {
+            sleep(Duration::from_millis(5)).await;
+        }
+        self.renew_boot_id()?;
+        Ok(spawn_blocking(move || volume.cut_power()).await?? && ran)
     }
 
     /// Where its data and its log are.
@@ -105,8 +148,21 @@ impl Runner {
         self.spawn(&copy, &self.dir.join("copy.log"))
     }
 
+    fn command(&self) -> Result<Command> {
+        let NodeSetup { network, binary, .. } = &self.setup;
+        if self.volume.is_none() {
+            return network.command(self.node, binary);
+        }
+        let mut command = network.command(self.node, Path::new("unshare"))?;
+        command
+            .args(["--mount", "sh", "-c", WITH_BOOT_ID])
+            .arg(self.dir.join(BOOT_ID))
+            .arg(binary);
+        Ok(command)
+    }
+
     fn spawn(&self, data: &Path, log: &Path) -> Result<Process> {
-        let mut command = self.setup.network.command(self.node, &self.setup.binary)?;
+        let mut command = self.command()?;
         bundle::without_settings(&mut command);
         command
             .args([
@@ -144,6 +200,10 @@ impl Runner {
             return Ok(None);
         }
         let pid = process.pid();
+        self.orphans
+            .lock()
+            .await
+            .extend(descendants(pid).into_iter().filter_map(Started::find));
         process.kill().await?;
         Ok(Some(pid))
     }
@@ -155,10 +215,16 @@ impl Runner {
     pub async fn kill_with_agents(&self) -> Result<Option<i32>> {
         self.pause().await?;
         let pid = self.process.lock().await.as_ref().map(Process::pid);
-        for process in pid.map(descendants).unwrap_or_default() {
+        let mut orphans = self.orphans.lock().await;
+        orphans.retain(|one| one.runs());
+        let parents = orphans.iter().map(|one| one.pid).chain(pid);
+        let below: Vec<_> = parents.flat_map(descendants).filter_map(Started::find).collect();
+        orphans.extend(below);
+        for process in orphans.iter() {
             // It may have exited meanwhile.
-            let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
+            let _ = kill(Pid::from_raw(process.pid), Signal::SIGKILL);
         }
+        drop(orphans);
         self.kill().await
     }
 

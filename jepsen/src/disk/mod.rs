@@ -8,6 +8,7 @@ mod image;
 mod image_tests;
 mod inode;
 mod mount;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use serde::Serialize;
 pub use self::image::Dropped;
 use self::image::{Image, PAGE, Refusal};
 use self::mount::Mounted;
+pub use self::volume::Volume;
 use crate::cluster::ledger::{Ledger, Made};
 
 /// Pages of a disk that is not to fill up: 16 GiB, which no run gets near.

@@ -12,6 +12,7 @@ mod damage;
 mod disk;
 mod drive;
 mod engine;
+mod files;
 mod kill;
 mod leadership;
 mod links;
@@ -38,6 +39,7 @@ use serde_json::Value;
 
 pub use self::blobs::BLOB_ALL;
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
+pub(crate) use self::files::{REBOOT_IN_PLACE, SAVE_SEEN, SMALL_QUOTA};
 pub use self::outage::must_serve_during;
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
 pub use self::planned::PLANNED;
@@ -65,6 +67,10 @@ pub struct Tools {
     pub service: bool,
     /// Its agents with slow handlers and state directories.
     pub slow_work: bool,
+    /// A disk and a boot id for each runner of the `files` workload.
+    pub volumes: bool,
+    /// A quota that is quick to fill, for the same workload.
+    pub quota: bool,
 }
 
 impl Tools {
@@ -80,6 +86,8 @@ impl Tools {
             adoption: self.adoption || other.adoption,
             service: self.service || other.service,
             slow_work: self.slow_work || other.slow_work,
+            volumes: self.volumes || other.volumes,
+            quota: self.quota || other.quota,
         }
     }
 }

@@ -13,6 +13,7 @@ use super::crash::Crash;
 use super::damage::{Corruption, Damage};
 use super::disk::{DiskFailure, DiskFault};
 use super::engine::EngineFault;
+use super::files::FilesFault;
 use super::kill::Kill;
 use super::leadership::{Rolling, Transfer};
 use super::links::{LinkFault, LinkQuality};
@@ -30,7 +31,7 @@ use super::{Fault, Tools, is_planned};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 23] = [
+pub const FAMILIES: [(&str, &str); 25] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -68,6 +69,11 @@ pub const FAMILIES: [(&str, &str); 23] = [
     ),
     ("planned", "changes that must fail no call of `availability`"),
     ("slow", "such changes during slow handlers and failing saves"),
+    (
+        "host",
+        "machines of `files` that die, reboot after a power cut, or fill their disks",
+    ),
+    ("quota", "a quota that has no room for the saves of `files`"),
     (
         "everything",
         "kills, pauses, partitions, bad links, clocks and slow disks at once",
@@ -276,6 +282,7 @@ fn all() -> Vec<Arc<dyn Fault>> {
         boxed(Outage::ALL),
         boxed(Planned::ALL),
         boxed(Slow::ALL),
+        boxed(FilesFault::ALL),
         boxed([Transfer]),
         boxed([Rolling]),
         boxed([Crash]),

@@ -17,9 +17,9 @@ use serde_json::json;
 use super::{NOTES, read_request, write_head};
 use crate::beat;
 
-/// A sparse file that puts the directory over its limit of 1 GiB.
+/// A sparse file that puts the directory over its limit of 10 GiB.
 const OVERSIZED: &str = "oversized";
-const OVERSIZED_BYTES: u64 = 2 << 30;
+const OVERSIZED_BYTES: u64 = 11 << 30;
 
 /// The response to a `POST`.
 #[derive(Debug, Serialize, Deserialize)]

@@ -5,6 +5,7 @@ mod bank;
 mod brute;
 mod bundles;
 mod containers;
+mod files;
 mod lists;
 mod losses;
 mod messages;

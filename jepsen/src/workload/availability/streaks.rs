@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long every client must have succeeded.
 const STEADY: Duration = Duration::from_secs(7);
+const BRIEF: Duration = Duration::from_secs(1);
 
 /// For each agent and client: the ends of the first and the last call of its current series of successes.
 type Series = BTreeMap<(&'static str, usize), Option<(Instant, Instant)>>;
@@ -25,7 +26,7 @@ impl Streaks {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn note(&self, agent: &'static str, client: usize, succeeded: bool) {
+    pub(in crate::workload) fn note(&self, agent: &'static str, client: usize, succeeded: bool) {
         let (mut all, now) = (self.lock(), Instant::now());
         let series = all.entry((agent, client)).or_default();
         *series = succeeded.then(|| (series.map_or(now, |(first, _)| first), now));
@@ -51,16 +52,33 @@ impl Streaks {
 
     /// Waits until all calls to `agents` have succeeded for a while, or for `limit`. The checker judges the result.
     pub async fn await_service(&self, agents: &[&str], limit: Duration) {
+        self.await_streak(agents, STEADY, limit).await;
+    }
+
+    /// The same for a moment only. Returns whether they have succeeded.
+    pub(crate) async fn await_success(&self, agents: &[&str], limit: Duration) -> bool {
+        self.await_streak(agents, BRIEF, limit).await
+    }
+
+    /// Whether the last call of one of the agent's clients failed.
+    pub(crate) fn is_failing(&self, agent: &str) -> bool {
+        self.lock()
+            .iter()
+            .any(|((name, _), series)| *name == agent && series.is_none())
+    }
+
+    async fn await_streak(&self, agents: &[&str], length: Duration, limit: Duration) -> bool {
         let began = Instant::now();
         let is_served = || {
             let all = self.lock();
             let mut series = all.iter().filter(|((agent, _), _)| agents.contains(agent));
             !all.is_empty()
-                && series.all(|(_, one)| one.is_some_and(|(first, last)| last >= first.max(began) + STEADY))
+                && series.all(|(_, one)| one.is_some_and(|(first, last)| last >= first.max(began) + length))
         };
         while began.elapsed() < limit && !is_served() {
             sleep(Duration::from_millis(100)).await;
         }
+        began.elapsed() < limit
     }
 }
 

@@ -1,0 +1,130 @@
+//! Machines that die, reboot or run out of disk space. Each runner is a machine, with its own disk and boot id.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use futures::future::try_join_all;
+use quorate::client::Condition;
+use serde_json::json;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::{LONGEST, POLL};
+use crate::cluster::Runner;
+use crate::nemesis::outage::effect;
+use crate::nemesis::partition::between;
+use crate::nemesis::target::numbers;
+use crate::nemesis::{Effect, NemesisContext, kill};
+
+/// Waits until the agent is placed.
+async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
+    loop {
+        if let Ok(view) = ctx.cluster.client.agent(agent).await
+            && let Some(name) = view.replicas.first().and_then(|one| one.container_name.as_ref())
+            && let Some(runner) = ctx.cluster.runners.iter().find(|one| one.name == name.as_str())
+        {
+            return Arc::clone(runner);
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Half of the time the leader dies too. The machine returns with its outdated directory, which must not be used again.
+pub(super) async fn die(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let (cluster, host) = (&ctx.cluster, host_of(ctx, agent).await);
+    let links = between(&[host.node], &numbers(&cluster.nodes));
+    // First, because a dead machine does not reset its connections.
+    cluster.network.cut(&links).await?;
+    let dropped = host.cut_power().await?;
+    let meanwhile = kill::stay(ctx).await?;
+    let is_served = cluster.streaks.await_success(&[agent], LONGEST).await;
+    cluster.network.mend(&links).await?;
+    host.start().await?;
+    let evidence = json!({"runner": host.name, "dropped": dropped, "meanwhile": meanwhile.evidence});
+    Ok(Effect {
+        leader_due: meanwhile.leader_due,
+        violation: (!is_served).then(|| format!("{agent} did not serve while {} was down", host.name)),
+        ..effect(dropped, evidence)
+    })
+}
+
+pub(super) async fn reboot(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let host = host_of(ctx, agent).await;
+    let dropped = host.cut_power().await?;
+    host.start().await?;
+    Ok(effect(dropped, json!({"runner": host.name, "dropped": dropped})))
+}
+
+/// A rebooted runner is admitted only after its old process is fenced. By then, its replicas would have moved to another machine.
+pub(super) async fn reboot_in_place(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let (cluster, host) = (&ctx.cluster, host_of(ctx, agent).await);
+    let mut others = cluster.runners.clone();
+    others.retain(|one| one.node != host.node);
+    let request = serde_json::from_value(json!({"reason": "a reboot in place"}))?;
+    for other in &others {
+        while cluster
+            .client
+            .cordon_container(&other.name, &request, Condition::Any)
+            .await
+            .is_err()
+        {
+            sleep(POLL).await;
+        }
+    }
+    let effect = reboot(ctx, agent).await;
+    cluster.streaks.await_success(&[agent], LONGEST).await;
+    for other in &others {
+        while cluster
+            .client
+            .uncordon_container(&other.name, Condition::Any)
+            .await
+            .is_err()
+        {
+            sleep(POLL).await;
+        }
+    }
+    effect
+}
+
+pub(super) async fn black_out(ctx: &NemesisContext) -> Result<Effect> {
+    let (managers, hosts) = (ctx.running().await?, &ctx.cluster.runners);
+    let (dead, dropped) = tokio::try_join!(
+        try_join_all(managers.iter().map(|node| node.kill())),
+        try_join_all(hosts.iter().map(|host| host.cut_power())),
+    )?;
+    try_join_all(hosts.iter().map(|host| host.start())).await?;
+    try_join_all(managers.iter().map(|node| node.start())).await?;
+    Ok(Effect {
+        leader_due: true,
+        ..effect(
+            !dropped.contains(&false),
+            json!({"dead": dead, "dropped": dropped}),
+        )
+    })
+}
+
+pub(super) async fn fill_disk(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let host = host_of(ctx, agent).await;
+    let volume = host
+        .volume
+        .as_ref()
+        .context("the machine has no disk of its own")?;
+    let (began, mut writes_failed) = (Instant::now(), false);
+    // Journals and temporary files keep giving space back.
+    while began.elapsed() < if writes_failed { ctx.hold } else { LONGEST } {
+        let volume = volume.clone();
+        spawn_blocking(move || volume.fill_up()).await??;
+        sleep(POLL).await;
+        writes_failed |= ctx.cluster.streaks.is_failing(agent);
+    }
+    volume.make_room()?;
+    let violation = (!host.runs().await).then(|| format!("{} exited because its disk was full", host.name));
+    host.start().await?;
+    Ok(Effect {
+        violation,
+        ..effect(
+            writes_failed,
+            json!({"runner": host.name, "writes_failed": writes_failed}),
+        )
+    })
+}

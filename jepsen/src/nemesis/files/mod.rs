@@ -1,0 +1,122 @@
+//! Faults for the `files` workload: the machine of one of its agents fails, or the cluster has no room for its saves.
+
+mod host;
+mod quota;
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::Result;
+use async_trait::async_trait;
+use quorate::client::Page;
+use quorate::model::Timestamp;
+use rand::Rng;
+use serde_json::json;
+use tokio::time::sleep;
+
+pub use self::quota::SMALL_QUOTA;
+use super::{Effect, Fault, NemesisContext, Tools};
+use crate::workload::SQLITE_AGENTS;
+
+/// Recorded when the managers list a save: `{agent: its date}`.
+pub const SAVE_SEEN: &str = "save-seen";
+
+/// The fault after which a replica must start from the disk of its own machine.
+pub const REBOOT_IN_PLACE: &str = "host-reboot-in-place";
+
+const POLL: Duration = Duration::from_millis(300);
+
+/// How long a fault waits for its consequence.
+const LONGEST: Duration = Duration::from_secs(90);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FilesFault {
+    Death,
+    Reboot,
+    RebootInPlace,
+    Blackout,
+    DiskFull,
+    QuotaFull,
+    QuotaDeath,
+}
+
+impl FilesFault {
+    pub const ALL: [Self; 7] = [
+        Self::Death,
+        Self::Reboot,
+        Self::RebootInPlace,
+        Self::Blackout,
+        Self::DiskFull,
+        Self::QuotaFull,
+        Self::QuotaDeath,
+    ];
+}
+
+/// Waits for a new save of an agent, and records it. A replica that never saved could otherwise pass by reporting every loss.
+async fn await_save(ctx: &NemesisContext, agent: &str) {
+    let (cluster, began) = (&ctx.cluster, Timestamp::from(SystemTime::now()));
+    loop {
+        sleep(POLL).await;
+        if let Ok(saves) = cluster
+            .client
+            .checkpoints_without_digests(agent, &Page::default())
+            .await
+            && let Some(save) = saves.items.last().filter(|save| save.saved_at > began)
+        {
+            return cluster.recorder.nemesis(SAVE_SEEN, json!({agent: save.saved_at}));
+        }
+    }
+}
+
+#[async_trait]
+impl Fault for FilesFault {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Death => "host-death",
+            Self::Reboot => "host-reboot",
+            Self::RebootInPlace => REBOOT_IN_PLACE,
+            Self::Blackout => "host-blackout",
+            Self::DiskFull => "host-disk-full",
+            Self::QuotaFull => "quota-full",
+            Self::QuotaDeath => "quota-death",
+        }
+    }
+
+    fn about(&self) -> &'static str {
+        match self {
+            Self::Death => "a machine loses power, and stays down until its agent serves elsewhere",
+            Self::Reboot => "a machine loses power and everything that was not synced, and boots at once",
+            Self::RebootInPlace => "the same while the other machines are cordoned",
+            Self::Blackout => "all machines reboot after a power cut, while all managers are killed",
+            Self::DiskFull => "a machine's disk fills up, and has room again later",
+            Self::QuotaFull => "other checkpoints use up `blobs.quota` until saves fail",
+            Self::QuotaDeath => "the same, and then a machine dies",
+        }
+    }
+
+    fn tools(&self) -> Tools {
+        Tools {
+            volumes: *self != Self::QuotaFull,
+            quota: matches!(self, Self::QuotaFull | Self::QuotaDeath),
+            ..Tools::default()
+        }
+    }
+
+    fn patience(&self) -> Duration {
+        3 * LONGEST
+    }
+
+    async fn strike(&self, ctx: &NemesisContext) -> Result<Effect> {
+        let agent = SQLITE_AGENTS[ctx.chance(|chance| chance.random_range(0..SQLITE_AGENTS.len()))];
+        await_save(ctx, agent).await;
+        // The fault must be able to meet any step of a later save.
+        ctx.stay().await;
+        match self {
+            Self::Death => host::die(ctx, agent).await,
+            Self::Reboot => host::reboot(ctx, agent).await,
+            Self::RebootInPlace => host::reboot_in_place(ctx, agent).await,
+            Self::Blackout => host::black_out(ctx).await,
+            Self::DiskFull => host::fill_disk(ctx, agent).await,
+            Self::QuotaFull | Self::QuotaDeath => quota::exhaust(ctx, agent, *self == Self::QuotaDeath).await,
+        }
+    }
+}

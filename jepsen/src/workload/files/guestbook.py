@@ -1,0 +1,130 @@
+"""A guestbook that keeps its entries in SQLite, and one uploaded file for each entry.
+
+Usage: PORT=8000 python3 guestbook.py DATA_DIRECTORY JOURNAL_MODE
+
+    GET  /                      the id of this process
+    GET  /PROCESS               checks the database and the uploads, and lists the entries
+    POST /PROCESS/AFTER/ENTRY   adds an entry, if AFTER is the last one (0 for none); the body is its upload
+
+A request for another process, or after another entry, gets 409. An entry and its upload are synced before the response.
+"""
+
+import hashlib
+import json
+import os
+import sqlite3
+import sys
+import threading
+import uuid
+from collections.abc import Callable
+from functools import cache
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socketserver import ThreadingTCPServer
+
+DATA = Path(sys.argv[1])
+PROCESS = uuid.uuid4().hex
+LOCK = threading.Lock()
+
+Response = tuple[int, object]
+
+
+@cache
+def database() -> sqlite3.Connection:
+    """Opens the database on first use, so that damage is reported in a response and does not prevent the start."""
+    db = sqlite3.connect(DATA / "guestbook.db", check_same_thread=False)
+    # FULL would not sync the removal of a rollback journal, which is the commit.
+    db.execute("PRAGMA synchronous = EXTRA")
+    db.execute(f"PRAGMA journal_mode = {sys.argv[2]}")
+    # The log wraps around several times even in a short run.
+    db.execute("PRAGMA wal_autocheckpoint = 100")
+    db.execute("CREATE TABLE IF NOT EXISTS entries (position INTEGER PRIMARY KEY, entry INTEGER, sha256 TEXT)")
+    db.execute("CREATE INDEX IF NOT EXISTS by_hash ON entries (sha256)")
+    return db
+
+
+def upload_of(entry: int) -> Path:
+    return DATA / "uploads" / str(entry // 50) / str(entry)
+
+
+def sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def add(after: int, entry: int, upload: bytes) -> Response:
+    db = database()
+    (last,) = db.execute("SELECT entry FROM entries ORDER BY position DESC LIMIT 1").fetchone() or (0,)
+    if last != after:
+        return 409, f"the last entry is {last}"
+    partial, path = DATA / "upload.partial", upload_of(entry)
+    partial.write_bytes(upload)
+    sync(partial)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    partial.rename(path)
+    for directory in (path.parent, path.parent.parent, DATA):
+        sync(directory)
+    with db:
+        db.execute("INSERT INTO entries (entry, sha256) VALUES (?, ?)", (entry, hashlib.sha256(upload).hexdigest()))
+    return 200, entry
+
+
+def has_upload(entry: int, sha256: str) -> bool:
+    path = upload_of(entry)
+    return path.is_file() and hashlib.sha256(path.read_bytes()).hexdigest() == sha256
+
+
+def audit() -> Response:
+    try:
+        integrity = "; ".join(line for (line,) in database().execute("PRAGMA integrity_check"))
+        rows = database().execute("SELECT entry, sha256 FROM entries ORDER BY position").fetchall()
+    except sqlite3.OperationalError:
+        # A full disk is not damage.
+        raise
+    except sqlite3.DatabaseError as error:
+        integrity, rows = str(error), []
+    return 200, {
+        "process": PROCESS,
+        "directory": str(DATA),
+        "integrity": integrity,
+        "rows": [entry for entry, _ in rows],
+        "bad_uploads": [entry for entry, sha256 in rows if not has_upload(entry, sha256)],
+    }
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        if self.path == "/":
+            self.respond(200, PROCESS)
+        else:
+            self.run(self.path[1:], audit)
+
+    def do_POST(self) -> None:
+        process, after, entry = self.path[1:].split("/")
+        length = int(self.headers["Content-Length"])
+        upload = self.rfile.read(length)
+        if len(upload) == length:
+            self.run(process, lambda: add(int(after), int(entry), upload))
+
+    def run(self, process: str, action: Callable[[], Response]) -> None:
+        try:
+            with LOCK:
+                response = action() if process == PROCESS else (409, "this is another process")
+        except (OSError, sqlite3.Error) as error:
+            response = 500, str(error)
+        self.respond(*response)
+
+    def respond(self, status: int, value: object) -> None:
+        body = json.dumps(value).encode()
+        self.send_response_only(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+if __name__ == "__main__":
+    ThreadingTCPServer.allow_reuse_address = True
+    ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()

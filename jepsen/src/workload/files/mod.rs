@@ -1,0 +1,99 @@
+//! Clients add rows and uploads, through the gateways, to an SQLite application that knows only its data directory and its port.
+//!
+//! Faults that strike only managers restore nothing. So each agent is moved at the end, which reads back the saves of the whole run.
+
+mod visitor;
+
+use std::fs;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use async_trait::async_trait;
+use futures::future::join_all;
+use quorate::model::AgentSpec;
+use serde_json::json;
+
+use self::visitor::Visitor;
+use super::client::{Manager, managers};
+use super::{Workload, WorkloadContext};
+use crate::checker::{self, Verdict};
+use crate::history::History;
+
+pub const NAME: &str = "files";
+
+/// Each is named after its journal mode.
+pub const AGENTS: [&str; 2] = ["sqlite-wal", "sqlite-delete"];
+
+/// How long a client waits for a response.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Files {
+    access: OnceLock<Access>,
+}
+
+/// The connections and the credentials that all clients share.
+struct Access {
+    managers: Arc<Vec<Manager>>,
+    http: reqwest::Client,
+    token: String,
+}
+
+/// The spec of an agent. Its saves have the default settings.
+fn spec(agent: &str, program: &Path) -> Result<AgentSpec, serde_json::Error> {
+    // The agent may have its own user, which cannot run a Python in somebody's home.
+    let script = r#"PATH=/usr/local/bin:/usr/bin:$PATH; exec python3 "$0" "$QUORATE_STATE_DIR" "$1""#;
+    serde_json::from_value(json!({
+        "name": agent, "command": "sh", "args": ["-c", script, program, agent.trim_start_matches("sqlite-")],
+        "expose": {"protocol": "http"}, "checkpoint": {"directory": true},
+    }))
+}
+
+async fn deploy(ctx: &WorkloadContext) -> Result<Access> {
+    quorate::security::install_crypto();
+    let program = ctx.agent_files.lives.join("guestbook.py");
+    fs::write(&program, include_str!("guestbook.py"))?;
+    let managers = Arc::new(managers(&ctx.endpoints)?);
+    let api = &managers.first().context("there is no manager")?.api;
+    for agent in AGENTS {
+        api.deploy_agent(&spec(agent, &program)?).await?;
+    }
+    let request = serde_json::from_value(json!({"name": "visitors", "agents": AGENTS}))?;
+    Ok(Access {
+        token: api.create_caller_token(&request).await?.token.to_string(),
+        http: reqwest::Client::builder().no_proxy().timeout(PATIENCE).build()?,
+        managers,
+    })
+}
+
+#[async_trait]
+impl Workload for Files {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    async fn run(&self, ctx: WorkloadContext) {
+        match deploy(&ctx).await {
+            Ok(access) => {
+                let access = self.access.get_or_init(|| access);
+                join_all(Visitor::all(&ctx, access).map(Visitor::keep_writing)).await;
+            }
+            Err(error) => eprintln!("error: the workload `{NAME}` cannot be set up: {error:#}"),
+        }
+    }
+
+    async fn final_reads(&self, ctx: WorkloadContext) {
+        if let Some(access) = self.access.get() {
+            let moves = join_all(Visitor::all(&ctx, access).map(Visitor::move_and_audit));
+            ctx.stop.run_until_cancelled(moves).await;
+        }
+    }
+
+    fn check(&self, history: &History) -> Vec<Verdict> {
+        let mut verdicts = Vec::from(checker::files::check(history, NAME));
+        verdicts.push(checker::enough::check(history, NAME, &["add", "audit", "status"]));
+        verdicts
+    }
+}
