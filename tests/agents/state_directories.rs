@@ -89,7 +89,7 @@ async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
     assert!(latest_version(&stage, "job").await > 0);
     assert_eq!(stage.ok(job).await, "xx");
 
-    let script = format!("truncate -s 2G $QUORATE_STATE_DIR/huge; {IDLE}");
+    let script = format!("truncate -s 11G $QUORATE_STATE_DIR/huge; {IDLE}");
     stage
         .deploy(
             "big",
@@ -101,7 +101,7 @@ async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
         .reaches(
             "big",
             AgentState::Running,
-            "not saved: the files exceed the limit of 1024 MiB",
+            "not saved: the files exceed the limit of 10 GiB",
         )
         .await;
     // The next process has another user, and must be able to write to the directory that it takes over.
@@ -135,7 +135,7 @@ async fn a_directory_that_cannot_be_saved_outlasts_a_move_and_an_update() {
     fs::write(path.join("notes"), "friday").unwrap();
     fs::File::create(path.join("huge"))
         .unwrap()
-        .set_len(2 << 30)
+        .set_len(11 << 30)
         .unwrap();
 
     stage.fails("agent migrate app", 1, "could not be saved").await;
@@ -267,7 +267,7 @@ async fn the_command_that_health_names_gives_up_an_unsaved_directory() {
     let path = deploy_with_notes(&stage).await;
     fs::File::create(path.join("huge"))
         .unwrap()
-        .set_len(2 << 30)
+        .set_len(11 << 30)
         .unwrap();
     stage
         .fails("agent migrate app", 1, "quorate cluster health")

@@ -9,7 +9,8 @@ use std::{
 };
 
 /// Libraries that only some modules of a crate may use.
-const OWNED: [(&str, &[&str]); 14] = [
+const OWNED: [(&str, &[&str]); 15] = [
+    ("blake3", &["save_format"]),
     ("flate2", &["archive"]),
     ("zstd", &["archive"]),
     ("hickory_resolver", &["dns"]),

@@ -16,7 +16,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::timeout,
 };
 
@@ -39,6 +39,9 @@ const CACHED_DIGESTS: usize = 1024;
 
 /// A replica, and the version of one of its saves.
 type SaveId = (ReplicaId, Revision);
+
+/// The size of an archive, and its bytes.
+type Archive = (u64, BoxStream<'static, io::Result<Bytes>>);
 
 /// The downloads of one manager.
 #[derive(Debug)]
@@ -68,10 +71,17 @@ impl Downloads {
         &self,
         blobs: &Arc<Blobs>,
         segments: Vec<Segment>,
+        offset: u64,
+    ) -> Result<Archive, Problem> {
+        let source = StoredSave::open(blobs, segments);
+        Self::export(source, offset, self.places.clone().acquire_owned().await.ok()).await
+    }
+
+    async fn export(
+        mut source: StoredSave,
         mut offset: u64,
-    ) -> Result<(u64, BoxStream<'static, io::Result<Bytes>>), Problem> {
-        let mut source = StoredSave::open(blobs, segments);
-        let place = self.places.clone().acquire_owned().await;
+        place: Option<OwnedSemaphorePermit>,
+    ) -> Result<Archive, Problem> {
         let loaded = Catalog::load(&mut source).await;
         let (catalog, tree) = loaded.map_err(|error| Problem::new(Code::BlobMissing, error_chain(&error)))?;
         let (size, (sender, mut parts)) = (tree.archive_bytes(), mpsc::channel(1));
@@ -117,7 +127,9 @@ impl Downloads {
         let (downloads, blobs) = (self.clone(), blobs.clone());
         let hashing = spawn_boxed(async move {
             let (_turn, mut digest) = (turn, Digest::default());
-            let (size, mut parts) = downloads.archive(&blobs, segments, 0).await.ok()?;
+            let (size, mut parts) = Self::export(StoredSave::open(&blobs, segments), 0, None)
+                .await
+                .ok()?;
             while digest.bytes() < size {
                 let part = parts.next().await?.ok()?;
                 digest = run_blocking(move || {

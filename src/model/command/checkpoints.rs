@@ -114,6 +114,8 @@ pub enum SaveCommand {
         /// Those of the segments that are neither staged nor part of a save.
         stored: Vec<Stored>,
     },
+    /// Releases the staged chunks of an abandoned save, which take the room of the next one.
+    Unstage { replica: ReplicaId, writer: Writer },
 }
 
 /// One save in [`SaveCommand::Put`].

@@ -1,6 +1,7 @@
 //! Checkpoints, backups and recovery.
 
 mod blobs;
+mod incremental;
 mod limits;
 mod power_cuts;
 mod recovery;

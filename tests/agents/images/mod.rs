@@ -254,7 +254,7 @@ async fn a_pool_keeps_a_dead_container_whose_state_directory_was_not_saved() {
     let Fixture { stage, label, image } = &fixture;
     let policy = format!("--engine local --max 1 --network host --label {label} --allow {image}");
     stage.ok(&format!("pool images {policy}")).await;
-    let script = "cd $QUORATE_STATE_DIR; echo only copy > note; busybox truncate -s 2G big; echo $PWD; exec busybox sleep 1000";
+    let script = "cd $QUORATE_STATE_DIR; echo only copy > note; busybox truncate -s 11G big; echo $PWD; exec busybox sleep 1000";
     let checkpoint = json!({"directory": true, "every_seconds": 1});
     let spec = json!({"name": "notes", "image": image, "command": "sh", "args": ["-c", script], "checkpoint": checkpoint});
     let (code, said) = fixture.deploy(spec).await;

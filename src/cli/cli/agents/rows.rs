@@ -279,6 +279,16 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
             print_lines(&format!("\nthe last rollout was reverted: {}\n", rollout.reason))?;
         }
     }
+    for replica in agent.replicas.iter().filter(|_| output.is_table()) {
+        if let Some(went_back) = replica.went_back {
+            print_lines(&format!(
+                "\n{} ago, replica {} {}\n",
+                age(went_back.at),
+                replica.ordinal,
+                went_back.describe()
+            ))?;
+        }
+    }
     Ok(())
 }
 

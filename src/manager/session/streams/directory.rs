@@ -7,7 +7,7 @@ use tokio::{task::JoinSet, time::Instant};
 use super::calls::{CallResult, commit, failed, following, read_argument, receive, refused, replica_of, say};
 use crate::{
     blobs::Uploader,
-    command::{CheckpointCommand, Command, Writer},
+    command::{CheckpointCommand, Command, Stored, Writer},
     model::{
         Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES,
         ReplicaId, Revision,
@@ -37,7 +37,7 @@ pub(super) async fn put(
     if blob.bytes > MAX_ARCHIVE_BYTES {
         return Err(too_large());
     }
-    let replica = stage(core, author, writer, &chunks, stream).await?;
+    let replica = stage(core, author, writer, &chunks, core.blobs.quota(), stream).await?;
     let put = CheckpointCommand::PutDirectory {
         replica,
         writer,
@@ -68,6 +68,7 @@ pub(super) async fn stage(
     author: &RunnerProposer,
     writer: Writer,
     chunks: &[Blob],
+    quota: u64,
     stream: &mut Stream,
 ) -> Result<ReplicaId, CallResponse> {
     let state = core.consensus.read().await.map_err(failed)?;
@@ -85,7 +86,7 @@ pub(super) async fn stage(
         missing.push(*chunk);
     }
     let bytes = missing.iter().map(|chunk| chunk.weight()).sum();
-    state.room_for_blobs(bytes, core.blobs.quota()).map_err(refused)?;
+    state.room_for_blobs(bytes, quota).map_err(refused)?;
     drop(state);
     say(stream, &CallResponse::MissingChunks(bitmap)).await?;
 
@@ -107,7 +108,10 @@ pub(super) async fn stage(
         while (is_due || storing.len() >= IN_FLIGHT)
             && let Some(joined) = storing.join_next().await
         {
-            stored.push(joined.map_err(failed)?.map_err(failed)?);
+            stored.push(Stored {
+                quota,
+                ..joined.map_err(failed)?.map_err(failed)?
+            });
         }
         if is_due {
             let stage = CheckpointCommand::StageChunks {

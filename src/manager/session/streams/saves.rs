@@ -1,6 +1,11 @@
 //! A runner's calls for the incremental saves of a state directory: opens it, saves its changes, and reads a save.
+//!
+//! As in all calls, `Err` carries the last response, which may be a success.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
 
 use metrics::{counter, histogram};
 use tokio::{
@@ -9,7 +14,7 @@ use tokio::{
 };
 
 use super::{
-    calls::{CallResult, SILENT, failed, refused, replica_of, say},
+    calls::{CallResult, SILENT, failed, read_argument, refused, replica_of, say},
     directory,
 };
 use crate::{
@@ -17,10 +22,10 @@ use crate::{
     command::{NewSave, Rejection, SaveCommand, Writer},
     consensus::DEADLINE,
     model::{
-        CallResponse, PlacementId, ReplicaId, Revision, Timestamp,
+        CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, ReplicaId, Revision, Timestamp,
         save::{
-            MAX_BATCHED_BYTES, MAX_SAVE_ARCHIVE_BYTES, MAX_SAVE_FRAME_BYTES, MAX_SEGMENT_BYTES, SaveHeader,
-            Segment,
+            MAX_BATCHED_BYTES, MAX_SAVE_ARCHIVE_BYTES, MAX_SAVE_FRAME_BYTES, MAX_SEGMENT_BYTES, SaveAge,
+            SaveHeader, Segment,
         },
         text::sanitize,
     },
@@ -77,8 +82,13 @@ pub(super) async fn put(
     header: SaveHeader,
     stream: &mut Stream,
 ) -> CallResult {
-    let (began, link) = (Instant::now(), header.link);
-    let at = Timestamp::from(SystemTime::now()).before(Duration::from_millis(header.age_millis));
+    let (began, now, link) = (Instant::now(), SystemTime::now(), header.link);
+    say(stream, &CallResponse::Bytes { offset: 0 }).await?;
+    let age: SaveAge = read_argument(stream, MAX_CALL_ANSWER_BYTES).await?;
+    let at = now
+        .checked_sub(age.content)
+        .map(Timestamp::from)
+        .unwrap_or_default();
     if link.save.bytes > MAX_SAVE_ARCHIVE_BYTES
         || header
             .batched
@@ -105,12 +115,12 @@ pub(super) async fn put(
         .map_err(failed)?;
     let response = check(core, &core.consensus.state(), &save, header.batched.unwrap_or(0));
     if matches!(response, Err(CallResponse::Saved(_))) {
-        histogram!(SAVE_LAG).record(header.lag_millis as f64 / 1000.0 + began.elapsed().as_secs_f64());
+        histogram!(SAVE_LAG).record(age.oldest_write.as_secs_f64() + began.elapsed().as_secs_f64());
         counter!(SAVE_BYTES).increment(bytes);
         counter!(SAVE_MISSED).increment(header.missed.into());
     }
     response.and(Err(CallResponse::Failed(
-        "the save took too long to store".into(),
+        "the save's data was no longer stored when it was committed".into(),
     )))
 }
 
@@ -169,7 +179,22 @@ async fn put_staged(
 ) -> Result<(Revision, u64), CallResponse> {
     let chunks = directory::read_chunk_list(stream, MAX_SEGMENT_BYTES).await?;
     admit(core, save, 0).await?;
-    directory::stage(core, author, save.writer, &chunks, stream).await?;
+    let (bytes, NewSave { replica, writer, .. }) = (chunks.iter().map(|chunk| chunk.bytes).sum(), save);
+    let (state, offered) = (core.consensus.state(), BTreeSet::from_iter(&chunks));
+    let quota = state.quota_for_save(save, bytes, core.blobs.quota());
+    let has_leftovers = state
+        .staged_chunks(*replica)
+        .iter()
+        .any(|chunk| !offered.contains(chunk));
+    if has_leftovers && state.room_for_blobs(bytes, quota).is_err() {
+        let unstage = SaveCommand::Unstage {
+            replica: *replica,
+            writer: *writer,
+        };
+        author.propose(unstage.into()).await.map_err(failed)?;
+    }
+    drop(state);
+    directory::stage(core, author, *writer, &chunks, quota, stream).await?;
     let segments = chunks.iter().copied().map(Segment::whole).collect();
     let saves = vec![NewSave {
         segments,
@@ -179,7 +204,7 @@ async fn put_staged(
         .propose(SaveCommand::Put { batch: None, saves }.into())
         .await
         .map_err(failed)?;
-    Ok((reply.revision, chunks.iter().map(|chunk| chunk.bytes).sum()))
+    Ok((reply.revision, bytes))
 }
 
 pub(super) async fn read(

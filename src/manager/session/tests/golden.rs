@@ -340,6 +340,36 @@ fn frames_of_the_hub_stay_as_they_were_written() {
             ("drain", RunnerCall::Drain(PlacementId(3))),
             ("offer-engine", RunnerCall::OfferEngine),
             ("departure", RunnerCall::Departure),
+            (
+                "open-directory",
+                RunnerCall::OpenDirectory {
+                    placement: PlacementId(3),
+                    epoch: 4,
+                    restore: Some(5),
+                },
+            ),
+            (
+                "read-save",
+                RunnerCall::ReadSave {
+                    placement: PlacementId(3),
+                    version: 6,
+                },
+            ),
+            (
+                "put-save",
+                RunnerCall::PutSave(crate::model::save::SaveHeader {
+                    placement: PlacementId(3),
+                    epoch: 4,
+                    link: crate::model::save::SaveLink {
+                        save: crate::model::digest::of(&b"a"[..]).unwrap(),
+                        after: Some(6),
+                        is_full: false,
+                        is_last: true,
+                    },
+                    batched: Some(7),
+                    missed: 10,
+                }),
+            ),
         ],
     );
 }

@@ -1,5 +1,7 @@
 //! Incremental saves of state directories, as the state and the sessions see them. `save_format` has the format of their data.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -83,15 +85,23 @@ pub struct SaveHeader {
     pub placement: PlacementId,
     pub epoch: Revision,
     pub link: SaveLink,
-    /// The size of the only segment, which follows at once. If absent, the segments are sent as the chunks of
+    /// The size of the only segment, which follows the [`SaveAge`]. If absent, the segments are sent as the chunks of
     /// [`RunnerCall::PutDirectory`](crate::model::RunnerCall::PutDirectory) are.
     pub batched: Option<u32>,
-    /// The time since the directory had this content.
-    pub age_millis: u64,
-    /// The time since the oldest write that is new in this save.
-    pub lag_millis: u64,
     /// The number of changed files that only the periodic comparison found.
     pub missed: u32,
+}
+
+/// The frame with which a runner answers the manager's first response to a [`SaveHeader`].
+///
+/// The manager reads its clock before it asks, so the time that it computes for the save is never too late, whatever the delays and
+/// the runner's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SaveAge {
+    /// The time since the directory had this content.
+    pub content: Duration,
+    /// The time since the oldest write that is new in this save.
+    pub oldest_write: Duration,
 }
 
 /// A save's place in its replica's chain.

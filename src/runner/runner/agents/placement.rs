@@ -107,7 +107,7 @@ impl DesiredPlacement {
             && self.spec.runs_as(&earlier.spec)
     }
 
-    pub(super) fn is_exclusive(&self) -> bool {
+    pub(in crate::runner) fn is_exclusive(&self) -> bool {
         self.spec.on_disconnect == DisconnectPolicy::Exclusive
     }
 }

@@ -33,7 +33,7 @@ use crate::{
         agents::{context::RunnerServices, placement::DesiredPlacement},
         blocking,
         isolation::account::Account,
-        saves::saver::Saver,
+        saves::{remote::Replaced, saver::Saver},
     },
 };
 
@@ -233,14 +233,18 @@ impl CheckpointFile {
         }
         if checkpoint.incremental {
             let path = self.path(FETCHED);
-            Box::pin(download::to_file(
+            let downloaded = Box::pin(download::to_file(
                 &self.facilities,
                 self.placement,
                 checkpoint,
                 &path,
             ))
-            .await
-            .map_err(failed)?;
+            .await;
+            downloaded.map_err(|error| {
+                error
+                    .downcast()
+                    .map_or_else(failed, |Replaced(latest)| CallResponse::Latest(latest))
+            })?;
             return self.put_in_place(FETCHED).await.map_err(failed);
         }
         transfer::fetch(

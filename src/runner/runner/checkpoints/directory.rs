@@ -8,9 +8,10 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     checkpoint,
@@ -38,6 +39,9 @@ use crate::{
     },
     save_format::Tree,
 };
+
+/// How long the restart of a replica without a lease waits for the managers.
+const REOPENED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
 pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
@@ -195,15 +199,19 @@ impl Actor {
             if should_flush && !marker.synced {
                 marker.record_flush(&entry, flush_entry(&entry));
             }
-            marker.write(&entry)?;
-            passable(&entry)
+            Ok((marker, entry))
         });
-        prepared.await.map_err(|error| not_restored(latest, &error))?;
-        // A restart in place must work without the managers. Any other start waits, so that it cannot go back unreported.
-        if !is_restart {
-            self.await_open(order, &mut saver).await?;
-        }
-        Ok(())
+        let (marker, entry) = prepared.await.map_err(|error| not_restored(latest, &error))?;
+        // Until the directory is open, losing it would go unreported. But a replica without a lease must restart without the managers.
+        let opening = self.await_open(order, &mut saver);
+        let opened = match is_restart && !order.is_exclusive() {
+            true => timeout(REOPENED_WITHIN, opening).await.unwrap_or(Ok(())),
+            false => opening.await,
+        };
+        // Without a marker, the next runner restores the directory again, so the managers hear of the restore. A cancelled start needs
+        // one too: its last save closes the directory.
+        let written = blocking(move || marker.write(&entry).and_then(|()| passable(&entry))).await;
+        opened.and(written.map_err(|error| not_restored(latest, &error)))
     }
 
     /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.

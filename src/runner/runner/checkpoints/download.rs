@@ -20,7 +20,7 @@ use crate::{
             context::RunnerServices,
             placement::{Actor, DesiredPlacement},
         },
-        saves::remote::RemoteSave,
+        saves::remote::{RemoteSave, Replaced},
     },
     save_format::{Export, Tree},
 };
@@ -73,7 +73,7 @@ impl Read for Parts {
             let next = self
                 .receiver
                 .blocking_recv()
-                .ok_or_else(|| io::Error::other("the download was cancelled"))?;
+                .ok_or_else(|| io::Error::other("the save was replaced, or the replica was stopped"))?;
             self.current = Cursor::new(next);
         }
         self.current.read(buffer)
@@ -92,10 +92,18 @@ impl Actor {
     ) -> Option<Tree> {
         let (mut pauses, mut sent) = (PAUSES, 0);
         loop {
-            match self.download_from(order, save, &parts, &mut sent).await {
+            match self
+                .download_from(order, save, &parts, &mut sent)
+                .await
+                .map_err(io::Error::downcast)
+            {
                 Ok(tree) => return Some(tree),
-                Err(error) if parts.is_closed() || error.kind() == io::ErrorKind::NotFound => return None,
-                Err(error) => self.report_step(
+                Err(Ok(Replaced(latest))) => {
+                    self.checkpoint.set_latest(latest);
+                    return None;
+                }
+                Err(_) if parts.is_closed() => return None,
+                Err(Err(error)) => self.report_step(
                     order,
                     AgentState::Starting,
                     format!("waiting for its checkpoint: {}", error_chain(&error)),

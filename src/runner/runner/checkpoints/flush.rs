@@ -44,6 +44,11 @@ impl Flush {
         }
     }
 
+    /// Whether it has to sync the whole file system.
+    pub(in crate::runner) fn is_slow(&self) -> bool {
+        self.is_partial
+    }
+
     /// Opens a directory that no process is changing. It follows no link.
     pub(super) fn prepare(dir: &Path) -> io::Result<Self> {
         let root = File::options()

@@ -92,11 +92,12 @@ impl Marker {
         Ok(Some(marker))
     }
 
-    /// Records how the flush of a cut ended, if it had one, and that the disk has `save`.
+    /// Records how the flush of a cut ended, if it had one, and that the disk has `save`, which follows `latest`.
     pub(in crate::runner) fn record_cut(
         &self,
         parent: &Path,
         flushed: Option<io::Result<()>>,
+        latest: Option<Checkpoint>,
         save: Option<BlobId>,
     ) -> io::Result<()> {
         if save.is_none() && !matches!(flushed, Some(Err(_))) {
@@ -110,6 +111,10 @@ impl Marker {
             }
             if marker != old {
                 marker.write_locked(parent)?;
+            }
+            // The amendment may be the only record of `latest`, if a runner died before it was confirmed.
+            if old.disk_has(latest) {
+                marker.base = marker.base.max(latest.map(|latest| latest.version));
             }
             match save.filter(|_| marker.synced) {
                 Some(save) => marker.write_progress(parent, Some(save))?.sync_data(),
@@ -260,6 +265,28 @@ mod tests {
         let found = [10, 11, 39, 40].map(|version| marker.disk_has(save(version)));
         assert_eq!(found, [true, true, true, false]);
         assert_eq!(marker.unconfirmed.len(), MAX_UNCONFIRMED);
+    }
+
+    #[test]
+    fn the_next_cut_does_not_forget_a_save_that_was_never_confirmed() {
+        let (dir, marker) = (
+            tempfile::tempdir().unwrap(),
+            Marker {
+                synced: true,
+                ..of_version_0_3()
+            },
+        );
+        marker.write(dir.path()).unwrap();
+        for next in [11, 12] {
+            marker
+                .record_cut(dir.path(), Some(Ok(())), save(next - 1), Some(BlobId([next; 32])))
+                .unwrap();
+        }
+        let marker = Marker::read(dir.path()).unwrap();
+        assert_eq!(
+            [11, 12, 13].map(|version| marker.disk_has(save(version))),
+            [true, true, false]
+        );
     }
 
     #[test]

@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(2);
 /// A lag that exceeds the spec's interval by this much is reported as a failure.
 const MAX_LAG: Duration = Duration::from_secs(60);
 const LAGGING: &str =
-    "its saves are more than a minute behind, because its files change faster than they can be read and sent";
+    "its saves are more than a minute behind, because reading or sending its changed files takes too long";
 
 /// How long a replica that is leaving keeps trying to save.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);

@@ -33,7 +33,7 @@ const PAUSED_SCANS: usize = 8;
 /// Dirty files up to this size are always worth another try without a pause.
 const CHEAP_BYTES: u64 = 256 << 10;
 
-/// Pauses take 2 % of the time. A program can save up for this long, so that one slow pause delays no save.
+/// Pauses take 2 % of the time. Unused time carries over for this long, so that one slow pause delays no save.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_CREDIT: Duration = Duration::from_secs(5);
 
@@ -71,9 +71,10 @@ pub(super) struct Tracker {
     has_silent_files: bool,
     inspected: Instant,
     /// The time by which the pauses so far are within their share.
-    pauses_paid: Instant,
+    pub pauses_paid: Instant,
     next_sweep: Instant,
     needs_sweep: bool,
+    small_tree: usize,
     /// When the next step of the audit is due, and the path after which it continues.
     pub audit: (Instant, Arc<Path>),
     was_too_large: bool,
@@ -107,6 +108,7 @@ impl Tracker {
             pauses_paid: now,
             next_sweep: now,
             needs_sweep: false,
+            small_tree: SMALL_TREE,
             audit: (now + AUDIT_EVERY, Path::new("").into()),
             was_too_large: false,
         }
@@ -244,8 +246,15 @@ impl Tracker {
             }
         }
         Err(ScanError::Other(
-            "a process outside the replica keeps writing to it; use `quorate agent exec` for that".into(),
+            "a process outside the replica keeps writing to it; start that process with `quorate agent exec`"
+                .into(),
         ))
+    }
+
+    /// Behaves as for a large directory that was just swept.
+    #[cfg(test)]
+    pub(super) fn disable_sweeps(&mut self) {
+        (self.small_tree, self.next_sweep) = (0, Instant::now() + AUDIT_EVERY);
     }
 
     fn may_pause(&self) -> bool {
@@ -290,7 +299,7 @@ impl Tracker {
     }
 
     fn scan(&mut self) -> Result<u64, ScanError> {
-        if self.needs_sweep && self.scanner.draft.tree().totals().entries <= SMALL_TREE {
+        if self.needs_sweep && self.scanner.draft.tree().totals().entries < self.small_tree {
             self.needs_sweep = false;
             self.scanner.mark_all(Check::Stamp);
         }

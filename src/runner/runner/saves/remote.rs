@@ -9,7 +9,7 @@ use super::draft::Delta;
 use crate::{
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, RunnerCall,
-        save::{MAX_SAVE_FRAME_BYTES, SaveHeader, SegmentRead},
+        save::{MAX_SAVE_FRAME_BYTES, SaveAge, SaveHeader, SegmentRead},
     },
     runner::{
         agents::context::RunnerServices,
@@ -20,12 +20,13 @@ use crate::{
     wire::{self, streams::Stream},
 };
 
-/// Sends a delta once, and returns the last response. `header` is called at the last moment, because it has the delta's age.
+/// Sends a delta once, and returns the last response.
 pub(super) async fn send(
     services: &RunnerServices,
     delta: &Arc<Delta>,
     chunks: &[Blob],
-    header: impl Fn() -> SaveHeader,
+    header: SaveHeader,
+    age: impl Fn() -> SaveAge,
 ) -> Result<CallResponse, io::Error> {
     let _turn = services
         .saves
@@ -33,13 +34,16 @@ pub(super) async fn send(
         .await;
     let mut unreadable = None;
     let sent = async {
-        let call = || RunnerCall::PutSave(header());
-        let (mut stream, _place) = services
-            .uplink
-            .call_with(call)
-            .await
-            .map_err(CallResponse::Failed)?;
-        let wanted = match header().batched {
+        let call = RunnerCall::PutSave(header);
+        let (mut stream, _place) = services.uplink.call(&call).await.map_err(CallResponse::Failed)?;
+        hear_offset(&mut stream).await?;
+        let told = timeout(
+            MOVED,
+            wire::write_frame(&mut stream, &age(), MAX_SAVE_FRAME_BYTES),
+        )
+        .await;
+        told.map_err(failed)?.map_err(failed)?;
+        let wanted = match header.batched {
             Some(_) => vec![true],
             None => offer_chunks(&mut stream, chunks).await?,
         };
@@ -67,7 +71,7 @@ impl<'a> RemoteSave<'a> {
     /// Opens a save of a placement's replica, and reads its tree.
     ///
     /// # Errors
-    /// `InvalidData` if the save is damaged, and `NotFound` if it is no longer retained. Any other error may be temporary.
+    /// `InvalidData` if the save is damaged, and [`Replaced`] if it is no longer retained. Any other error may be temporary.
     pub(in crate::runner) async fn open(
         services: &'a RunnerServices,
         placement: PlacementId,
@@ -102,10 +106,15 @@ impl<'a> RemoteSave<'a> {
     }
 }
 
+/// A save is no longer retained. This is the replica's latest checkpoint.
+#[derive(Debug, thiserror::Error)]
+#[error("the save has been replaced")]
+pub(in crate::runner) struct Replaced(pub Option<Checkpoint>);
+
 fn refusal(response: CallResponse) -> io::Error {
     match response {
         CallResponse::Failed(why) | CallResponse::Fenced(why) => io::Error::other(why),
-        CallResponse::Latest(_) => io::Error::new(io::ErrorKind::NotFound, "the save has been replaced"),
+        CallResponse::Latest(latest) => io::Error::other(Replaced(latest)),
         _ => io::Error::other("unexpected response from the manager"),
     }
 }

@@ -22,9 +22,8 @@ use super::{
 use crate::{
     model::{
         Blob, BlobId, CallResponse, Checkpoint, Revision, RunnerCall, digest, error_chain,
-        save::{MAX_BATCHED_BYTES, SaveHeader, SaveLink},
+        save::{MAX_BATCHED_BYTES, SaveAge, SaveHeader, SaveLink},
         session::SAVES_VERSION,
-        whole_millis,
     },
     runner::{
         agents::placement::Actor,
@@ -170,13 +169,25 @@ impl Saver {
             let pending = Pending::take(tracker, taken).inspect_err(|_| tracker.scanner.discard());
             self.pending = Some(pending.map_err(unreadable)?);
         }
-        // The cut was read from the page cache. Unless the disk has it too, a reboot would bring back files that are older than a save.
+        // The save after an exit has every write, and a deadline to meet.
+        if attempt.shims.is_some() || !tracker.scanner.flush.is_slow() || cut.is_err() {
+            self.flush(attempt);
+        }
+        cut
+    }
+
+    /// Syncs the files that were read from the page cache. Otherwise a reboot could bring back files that are older than a save. Blocks.
+    fn flush(&mut self, attempt: &Attempt) {
+        let Some((_, tracker)) = &mut self.tracked else {
+            return;
+        };
         let flush = mem::take(&mut tracker.scanner.flush);
         let flushed = attempt.should_flush.then(|| flush.run());
         let save = self.pending.as_ref().map(|pending| pending.save.id);
         // A marker that lacks the save only makes the replica start from that save after a reboot.
-        let _ = attempt.marker.record_cut(&attempt.parent, flushed, save);
-        cut
+        let _ = attempt
+            .marker
+            .record_cut(&attempt.parent, flushed, self.base.0, save);
     }
 
     /// Gives the pending delta up. Returns a description of the directory's largest files. Blocks.
@@ -295,8 +306,13 @@ impl Actor {
         let (cut, saver) = with_lock(saver, move |saver| saver.prepare(&copy)).await;
         drop(turn);
         let (cut, is_last) = (cut.map_err(SaveError::permanent)?, attempt.shims.is_none());
-        self.send_pending(saver, attempt, is_last).await?;
-        Ok(cut != Cut::Deferred)
+        let lock = OwnedMutexGuard::mutex(&saver).clone();
+        let sent = self.send_pending(saver, attempt.clone(), is_last).await.map(drop);
+        if is_last && sent.is_err() {
+            // The disk may have the only copy.
+            with_lock(lock.lock_owned().await, move |saver| saver.flush(&attempt)).await;
+        }
+        sent.map(|()| cut != Cut::Deferred)
     }
 
     /// Begins to follow a directory that was not just restored.
@@ -330,7 +346,11 @@ impl Actor {
             return Ok(saver);
         };
         let (after, is_full) = (saver.base.0.map(|latest| latest.version), !saver.base.1);
-        let header = || SaveHeader {
+        let age = || SaveAge {
+            content: pending.taken.elapsed(),
+            oldest_write: pending.oldest_write.elapsed(),
+        };
+        let header = SaveHeader {
             placement: self.id,
             epoch: attempt.marker.epoch,
             link: SaveLink {
@@ -340,11 +360,17 @@ impl Actor {
                 is_last,
             },
             batched: pending.batched,
-            age_millis: whole_millis(pending.taken.elapsed()),
-            lag_millis: whole_millis(pending.oldest_write.elapsed()),
             missed: pending.missed,
         };
-        match remote::send(&self.context.facilities, &pending.delta, &pending.chunks, header).await {
+        match remote::send(
+            &self.context.facilities,
+            &pending.delta,
+            &pending.chunks,
+            header,
+            age,
+        )
+        .await
+        {
             Ok(CallResponse::Saved(saved)) => {
                 self.checkpoint.set_latest(Some(saved));
                 Ok(

@@ -188,6 +188,14 @@ impl Subscription {
         self.descriptors.insert(path.clone(), descriptor);
     }
 
+    /// Watches the state directory itself, whose parent has no watch. Returns whether it has been replaced by another one.
+    pub(super) fn watch_root(&mut self, root: &File) -> bool {
+        let path = Arc::from(Path::new(""));
+        let before = self.descriptors.get(&path).copied();
+        self.watch(root, &path);
+        self.descriptors.get(&path).copied() != before
+    }
+
     pub(super) fn unwatch(&mut self, path: &Path) {
         self.unwatched.remove(path);
         if let Some(descriptor) = self.descriptors.remove(path) {

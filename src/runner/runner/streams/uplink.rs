@@ -103,16 +103,8 @@ impl Uplink {
         &self,
         call: &RunnerCall,
     ) -> Result<(Stream, SemaphorePermit<'_>), String> {
-        self.call_with(|| *call).await
-    }
-
-    /// As [`Self::call`], with a header that is made just before it is sent.
-    pub(in crate::runner) async fn call_with(
-        &self,
-        call: impl Fn() -> RunnerCall,
-    ) -> Result<(Stream, SemaphorePermit<'_>), String> {
         let place = self.places.acquire().await.map_err(|error| error.to_string())?;
-        Ok((self.open_with(call).await?, place))
+        Ok((self.open(call).await?, place))
     }
 
     /// Opens a stream that takes no turn.
@@ -120,12 +112,8 @@ impl Uplink {
     /// # Errors
     /// When no manager is reached, in words for a person.
     pub(in crate::runner) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
-        self.open_with(|| *call).await
-    }
-
-    async fn open_with(&self, call: impl Fn() -> RunnerCall) -> Result<Stream, String> {
         let mut connections = self.connection.subscribe();
-        let needs_session = !matches!(call(), RunnerCall::Proxy);
+        let needs_session = !matches!(call, RunnerCall::Proxy);
         let opened = async {
             loop {
                 let Offered { attached, detached } = connections.borrow_and_update().clone();
@@ -137,7 +125,7 @@ impl Uplink {
                         .filter(|_| !needs_session)
                 };
                 if let Some(mux) = attached.upgrade().or_else(fallback)
-                    && let Ok(stream) = mux.open(&call()).await
+                    && let Ok(stream) = mux.open(call).await
                 {
                     if !needs_session {
                         return stream;

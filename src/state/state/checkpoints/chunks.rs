@@ -91,8 +91,16 @@ impl State {
         Ok(self.add_checkpoint(replica, epoch, blob, Content::Chunks(chunks.into())))
     }
 
-    pub(super) fn has_staged_chunks(&self, replica: ReplicaId) -> bool {
-        self.chunks.contains_key(&(replica, STAGED))
+    /// The chunks of a replica's unfinished saves.
+    #[doc(hidden)]
+    pub fn staged_chunks(&self, replica: ReplicaId) -> &[Blob] {
+        self.chunks.get(&(replica, STAGED)).map_or(&[], |chunks| chunks)
+    }
+
+    pub(super) fn unstage(&mut self, replica: ReplicaId, writer: Writer) -> Decision {
+        self.may_save(replica, Some(writer))?;
+        self.change_blobs_of(replica, |state| drop(state.chunks.remove(&(replica, STAGED))));
+        Ok(Outcome::Done)
     }
 
     pub(super) fn content_of(&self, replica: ReplicaId, version: Revision) -> Content {

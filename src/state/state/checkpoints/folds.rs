@@ -69,14 +69,18 @@ impl State {
         let (since, is_settled) = (chain.deltas.first()?.at, |delta: &&Delta| {
             now.since(delta.at) >= settled
         });
-        let last = match *version == latest.version {
-            true => chain
+        let whole = chain
+            .deltas
+            .last()
+            .filter(|last| *version != latest.version && is_settled(last));
+        // The saves of a replica that keeps restarting leave the history before they have settled.
+        let last = whole.or_else(|| {
+            chain
                 .deltas
                 .iter()
                 .rfind(is_settled)
-                .filter(|_| now.since(since) >= overdue),
-            false => chain.deltas.last().filter(is_settled),
-        };
+                .filter(|_| now.since(since) >= overdue)
+        });
         Some(DueFold {
             since,
             replica,

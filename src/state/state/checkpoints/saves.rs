@@ -75,6 +75,7 @@ impl State {
                 writer,
                 restore,
             } => self.open_directory(*replica, *writer, *restore),
+            SaveCommand::Unstage { replica, writer } => self.unstage(*replica, *writer),
             SaveCommand::Put { batch, saves } => self.put_saves(*batch, saves),
             SaveCommand::StageFold {
                 replica,
@@ -117,11 +118,11 @@ impl State {
     }
 
     fn accepts(&self, save: &NewSave, batch: Option<Stored>) -> bool {
-        let (mut batched, staged) = (0, self.chunks_of(save.replica));
+        let (mut batched, mut staged) = (0, self.chunks_of(save.replica));
         for segment in &save.segments {
             if batch.is_some_and(|batch| batch.blob == segment.blob) {
                 batched += segment.weight();
-            } else if !(segment.is_whole() && staged.contains(&segment.blob)) {
+            } else if !(segment.is_whole() && staged.remove(&segment.blob)) {
                 return false;
             }
         }
@@ -142,12 +143,20 @@ impl State {
         if latest.map(|one| one.version) != link.after || !(link.is_full || self.takes_delta(save.replica)) {
             return Err(Rejection::Busy("the save does not follow the latest one".into()));
         }
-        // Deleting files is the way out of a full quota, and takes a few bytes too.
-        let freed = latest.map_or(0, |one| one.blob.bytes.saturating_sub(link.save.bytes));
+        self.room_for_blobs(bytes, self.quota_for_save(save, bytes, quota))
+    }
+
+    /// The quota for a save that adds `bytes`. Deleting files is the way out of a full quota, so a save that shrinks its directory
+    /// by more may exceed it. The excess is bounded, because a runner could misreport the size.
+    #[doc(hidden)]
+    pub fn quota_for_save(&self, save: &NewSave, bytes: u64, quota: u64) -> u64 {
+        let latest = self.checkpoint(save.replica);
+        let freed = latest.map_or(0, |one| one.blob.bytes.saturating_sub(save.link.save.bytes));
         if freed >= bytes {
-            return Ok(());
+            quota.saturating_add((quota / 8).max(64 << 20))
+        } else {
+            quota
         }
-        self.room_for_blobs(bytes, quota)
     }
 
     /// Whether a delta can follow the latest checkpoint. If not, the runner sends all files, which also replaces lost data.
@@ -185,7 +194,7 @@ impl State {
             .chain([saved])
             .collect();
         let only_extends =
-            replaces && !link.is_full && kept.len() == all.len() && !self.has_staged_chunks(replica);
+            replaces && !link.is_full && kept.len() == all.len() && self.staged_chunks(replica).is_empty();
 
         let base = link
             .after

@@ -70,7 +70,7 @@ fn refused(path: &Path, problem: impl std::fmt::Display) -> ScanError {
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> ScanError {
-    move |error| refused(path, format_args!("cannot be copied: {error}"))
+    move |error| refused(path, format_args!("cannot be read or copied: {error}"))
 }
 
 /// A file as it was last read.
@@ -185,6 +185,9 @@ impl Scanner {
         let opened = files::open_root(&self.root).and_then(|root| Ok((root.metadata()?.uid(), root)));
         let (owner, root) = opened.map_err(failed(Path::new("")))?;
         (self.scan, self.owner, self.bytes_read) = (self.scan + 1, owner, 0);
+        if self.watch.watch_root(&root) && self.scan > 1 {
+            self.mark_all(Check::Stamp);
+        }
         self.linked.clear();
         while let Some((path, check)) = self.dirty.pop_first() {
             self.visit_dirty(&root, &path, check)

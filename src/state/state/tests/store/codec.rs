@@ -112,6 +112,8 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         Command::Checkpoint(K::RecordLosses { .. }) => COMMANDS,
         // Not generated: their encoding is tested in `bundles.rs` and `chunks.rs`.
         Command::Bundle(_) | Command::Checkpoint(K::StageChunks { .. } | K::PutDirectory { .. }) => COMMANDS,
+        // Not generated: their encoding is tested in `checkpoints/saves.rs`.
+        Command::Checkpoint(K::Save(_) | K::StageArchive { .. } | K::PutArchive { .. }) => COMMANDS,
         Command::Migration(M::Begin(_)) => 63,
         Command::Migration(M::Cancel(_)) => 64,
         Command::Migration(M::Drain { .. }) => 65,
@@ -196,6 +198,7 @@ fn outcomes() -> Vec<Outcome> {
             retry: true,
         },
         Outcome::CheckpointSaved(Checkpoint {
+            incremental: false,
             version: 8,
             blob: crate::state::tests::migration_fixture::stored(1).blob,
             epoch: 7,

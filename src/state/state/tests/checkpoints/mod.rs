@@ -1,5 +1,7 @@
 //! Checkpoints: who may write one, and which are kept.
 
+mod saves;
+
 use serde_json::{Value, json};
 
 use super::{
