@@ -130,7 +130,7 @@ simulation:
 measure: static
 	.ci/measure $(ROUNDS)
 
-## Quorate and etcd, measured in turn on this machine; ARGS=hub measures messages beside JetStream, ARGS=keys keys, timers and sleep, ARGS=gateway the gateway beside nginx, ARGS=nomad deploys beside Nomad, ARGS=outages what callers see in an outage, and ARGS='hub --help' says more.
+## Quorate and etcd, measured in turn on this machine; ARGS=hub measures messages beside JetStream, ARGS=keys keys, timers and sleep, ARGS=gateway the gateway beside nginx, ARGS=nomad deploys beside Nomad, ARGS=files saves beside Litestream and restic, ARGS=outages what callers see in an outage, and ARGS='hub --help' says more.
 bench:
 	@.ci/prepare bench
 	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins

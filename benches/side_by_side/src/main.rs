@@ -27,6 +27,7 @@
 //! | `scale` | another measurement: runner sessions in great number |
 //! | `hub` | another measurement: messages between agents, beside JetStream |
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
+//! | `files` | another measurement: incremental saves of state directories, beside Litestream and restic |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
@@ -44,6 +45,7 @@ mod etcd;
 mod failover;
 mod family;
 mod figure;
+mod files;
 mod gateway;
 mod grpc;
 mod hub;
@@ -94,21 +96,22 @@ fn measure(arguments: &Arguments) -> Result<()> {
     runtime.block_on(async {
         // Dropping the run drops its clusters, and those kill their processes: no way out leaves one behind.
         tokio::select! {
-            done = async {
-                match &arguments.command {
-                    Some(Command::Scale(options)) => scale::run(options).await,
-                    Some(Command::Hub(options)) => hub::run(options).await,
-                    Some(Command::Deploy(options)) => deploy::run(options).await,
-                    Some(Command::Keys(options)) => keys::run(options).await,
-                    Some(Command::Gateway(options)) => gateway::run(options).await,
-                    Some(Command::Nomad(options)) => nomad::run(options).await,
-                    Some(Command::Outages(options)) => outages::run(options).await,
-                    Some(Command::Namespaces(options)) => namespaces::run(options).await,
-                    None => round::run(&arguments.side_by_side).await,
+                    done = async {
+                        match &arguments.command {
+                            Some(Command::Scale(options)) => scale::run(options).await,
+                            Some(Command::Hub(options)) => hub::run(options).await,
+                            Some(Command::Deploy(options)) => deploy::run(options).await,
+                            Some(Command::Files(options)) => files::run(options).await,
+        Some(Command::Keys(options)) => keys::run(options).await,
+                            Some(Command::Gateway(options)) => gateway::run(options).await,
+                            Some(Command::Nomad(options)) => nomad::run(options).await,
+                            Some(Command::Outages(options)) => outages::run(options).await,
+                            Some(Command::Namespaces(options)) => namespaces::run(options).await,
+                            None => round::run(&arguments.side_by_side).await,
+                        }
+                    } => done,
+                    stopped = interrupted() => stopped,
                 }
-            } => done,
-            stopped = interrupted() => stopped,
-        }
     })
 }
 

@@ -30,6 +30,7 @@ pub enum Command {
     Scale(scale::Options),
     Hub(hub::Options),
     Deploy(deploy::Options),
+    Files(crate::files::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
     Nomad(crate::nomad::Options),
@@ -45,6 +46,7 @@ impl Arguments {
             Some(Command::Hub(options)) => options.workers,
             Some(
                 Command::Deploy(_)
+                | Command::Files(_)
                 | Command::Keys(_)
                 | Command::Gateway(_)
                 | Command::Nomad(_)

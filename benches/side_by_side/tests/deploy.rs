@@ -10,7 +10,7 @@ fn every_figure_of_deploys_is_measured() {
     let dir = tempfile::tempdir().unwrap();
     let (json, data) = (dir.path().join("figures.json"), dir.path().join("data"));
     let output = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
-        .args("deploy --rounds 1 --bundle-mib 2 --state-mib 2 --sqlite-mib 2 --crowd 3".split(' '))
+        .args("deploy --rounds 1 --bundle-mib 2 --state-mib 2 --crowd 3".split(' '))
         // The default tier must not need zstd.
         .args(["--large-rounds", "1", "--zstd", "cat"])
         .arg("--dir")
@@ -27,7 +27,7 @@ fn every_figure_of_deploys_is_measured() {
 
     let report: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
     let figures = report["figures"].as_array().unwrap();
-    assert_eq!(figures.len(), 25, "{report}");
+    assert_eq!(figures.len(), 23, "{report}");
     let restarts = figures
         .iter()
         .find(|figure| figure["name"] == "unchanged: restarts");

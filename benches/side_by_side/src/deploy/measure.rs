@@ -1,10 +1,9 @@
-//! The four measurements. Each checks that the work was done before it reports a figure.
+//! The measurements with one agent. Each checks that the work was done before it reports a figure.
 
-use std::{fs, path::Path, time::Instant};
+use std::{fs, time::Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use rand::{Rng, distr::Alphanumeric};
-use tokio::process::Command;
 
 use super::{
     Figure, reference,
@@ -20,19 +19,6 @@ const FILE_BYTES: usize = 4096;
 /// Creates and syncs the large file at the first start. Prints its checksum and size.
 const LARGE_FILE: &str =
     r#"{ test -e data || { head -c "$1" /dev/urandom >data && sync data; }; } && cksum <data"#;
-
-/// Creates a database of `argv[1]` bytes at the first start, and appends 1 % at the next. Prints its size.
-const SQLITE: &str = r#"
-import os, sqlite3, sys
-db = sqlite3.connect("state.db")
-db.execute("create table if not exists notes (id integer primary key, body blob)")
-size = lambda: db.execute("pragma page_count").fetchone()[0] * db.execute("pragma page_size").fetchone()[0]
-goal = size() * 1.01 if db.execute("select max(id) from notes").fetchone()[0] else int(sys.argv[1])
-while size() < goal:
-    db.executemany("insert into notes (body) values (?)", [(os.urandom(1000),) for _ in range(4)])
-db.commit()
-print(os.path.getsize("state.db"))
-"#;
 
 /// Writes the project's script, which reports the value of the shell expression `line`.
 fn write_script(stage: &Stage, line: &str) -> Result<()> {
@@ -174,46 +160,4 @@ pub async fn state(stage: &Stage, mib: u64, reference: f64) -> Result<Vec<Figure
     let mut figures = memory(&what, client.memory, growth);
     figures.extend(compared(&what, reference, &times));
     Ok(figures)
-}
-
-pub async fn sqlite(stage: &Stage, mib: u64, python: &Path) -> Result<Vec<Figure>> {
-    // An agent has another environment, in which a version manager's wrapper may not work.
-    let mut command = Command::new(python);
-    let found = command
-        .args(["-c", "import sqlite3, sys; print(sys.executable)"])
-        .output()
-        .await;
-    let found = found
-        .ok()
-        .filter(|output| output.status.success())
-        .with_context(|| {
-            format!(
-                "{} does not run, or lacks sqlite3: name another with --python",
-                python.display()
-            )
-        })?;
-    let (python, goal) = (String::from_utf8(found.stdout)?, (mib << 20).to_string());
-    let first: u64 = stage
-        .deploy_stateful(r#""$@""#, &[python.trim(), "-c", SQLITE, &goal])
-        .await?
-        .parse()?;
-    stage.stop().await?;
-    let sent = stage.from_runner.take_sent();
-    ensure!(
-        sent > first / 2,
-        "the relay counted only {sent} bytes for the first save"
-    );
-    let size: u64 = stage.start_again().await?.parse()?;
-    ensure!(
-        size > first && size < first + first / 50,
-        "the file went from {first} to {size} bytes"
-    );
-    stage.from_runner.take_sent();
-    stage.stop().await?;
-    let sent = stage.from_runner.take_sent() as f64;
-    let what = format!("SQLite file of {mib} MiB, 1 % appended");
-    Ok(vec![
-        Figure::new(format!("{what}: sent by the runner"), "MiB", None).with(sent / MIB),
-        Figure::new(format!("{what}: share of the file"), "%", Some(5.0)).with(100.0 * sent / size as f64),
-    ])
 }

@@ -1,6 +1,7 @@
 //! Measures `quorate deploy`, large bundles and state directories, with real managers, a real runner and the real command.
 //!
-//! Dependencies and images are left out, because their cost is that of `uv` and of the container engine.
+//! Dependencies and images are left out, because their cost is that of `uv` and of the container engine. A state directory is
+//! saved and restored as a whole here; [`crate::files`] measures incremental saves.
 //!
 //! | file | does |
 //! |---|---|
@@ -22,8 +23,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::json;
 
-pub use self::options::Options;
 use self::{options::Measurement, stage::Stage};
+pub use self::{options::Options, relay::Relay};
 use crate::{
     cluster::RunDir,
     figure::{self, Figure},
@@ -69,12 +70,6 @@ async fn measure_all(options: &Options, binary: &Path, dir: &Path, figures: &mut
             }
             Measurement::State => {
                 beside_reference(options, binary, dir, options.state_mib, measure::state).await
-            }
-            Measurement::Sqlite => {
-                on_stage(binary, dir, async |stage| {
-                    measure::sqlite(stage, options.sqlite_mib, &options.python).await
-                })
-                .await
             }
             Measurement::Crowd => crowd::run(binary, dir, options).await,
         };

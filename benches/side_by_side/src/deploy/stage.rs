@@ -39,8 +39,6 @@ const POLL: Duration = Duration::from_millis(100);
 /// Dropping it stops the agent and the runner, kills the managers and removes all data, in this order.
 pub struct Stage {
     runner: Runner,
-    /// Carries the runner's session.
-    pub from_runner: Relay,
     /// Carries the requests of the command line.
     pub from_client: Relay,
     cluster: Cluster<Quorate>,
@@ -65,8 +63,7 @@ impl Stage {
         let (target, leader) = (&cluster.target, cluster.leader().await?);
         let [for_client, for_runner] = [1, 2].map(|offset| (leader + offset) % MEMBERS);
         let from_client = Relay::start(target.addresses()[for_client].api).await?;
-        let from_runner = Relay::start(target.addresses()[for_runner].session).await?;
-        let runner = Runner::start_via(binary, &path, target, "box", for_runner, from_runner.address).await?;
+        let runner = Runner::start(binary, &path, target, "box", for_runner).await?;
         let api = Client::builder()
             .endpoint(format!("https://{}", target.addresses()[leader].api))
             .ca_pem(target.bundled("ca.pem")?)
@@ -74,7 +71,6 @@ impl Stage {
             .build()?;
         Ok(Self {
             runner,
-            from_runner,
             from_client,
             cluster,
             api,
@@ -174,7 +170,12 @@ impl Stage {
             );
             sleep(POLL).await;
         };
-        let latest = self.api.checkpoints(AGENT, &Page::default()).await?.items.pop();
+        let latest = self
+            .api
+            .checkpoints_without_digests(AGENT, &Page::default())
+            .await?
+            .items
+            .pop();
         let saved = latest.filter(|latest| latest.version > stop.revision);
         saved
             .map(drop)

@@ -75,6 +75,21 @@ impl Runner {
         member: usize,
         address: SocketAddr,
     ) -> Result<Self> {
+        // Agents stay this program's user, so that it may use their sockets and they may write into its directory.
+        let flags = ["--set", "agents.separation=none"];
+        Self::start_with(binary, dir, target, name, member, address, &flags).await
+    }
+
+    /// The same, with the default separation of agents unless `flags` change it.
+    pub async fn start_with(
+        binary: &Path,
+        dir: &Path,
+        target: &Quorate,
+        name: &str,
+        member: usize,
+        address: SocketAddr,
+        flags: &[&str],
+    ) -> Result<Self> {
         let mut command = bundle::clean_command(binary);
         command
             .args(["runner", "--name", name, "--data-dir"])
@@ -83,8 +98,7 @@ impl Runner {
             .arg("--join-token-file")
             .arg(target.bundled_path("join.token"))
             .args(["--set", &format!("labels.side={name}"), "--machine", name])
-            // Agents stay this program's user, so that it may use their sockets and they may write into its directory.
-            .args(["--set", "agents.separation=none"]);
+            .args(flags);
         let runner = Self(Process::spawn(command, dir.join(format!("{name}.log")))?);
         let mut client = client_of(target, member).await?;
         let attached = until("its session", async || {
