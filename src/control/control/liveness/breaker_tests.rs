@@ -308,3 +308,37 @@ async fn nothing_fails_over_while_no_container_is_ready() {
     sleep(Duration::from_secs(300)).await;
     assert!(!bench.evicted());
 }
+
+#[tokio::test(start_paused = true)]
+async fn rebooted_machines_are_admitted_while_no_container_is_ready() {
+    let bench = with_paced_failover().await;
+    bench.silence(1..=ALL);
+    bench.until_open().await;
+    let is_admitted = || {
+        let (state, id) = (bench.alone.state(), ContainerId(1));
+        let after = state.container(id).unwrap().starts.number;
+        let connect = ContainerCommand::Connect {
+            id,
+            boot: 99,
+            manager: 1,
+            address: "10.0.0.1:1".into(),
+            engine_container: None,
+            labels: Default::default(),
+            capabilities: Default::default(),
+            resources: Default::default(),
+            start: crate::model::IncarnationClaim {
+                after,
+                claim: 0,
+                lock: 99,
+                session: 1,
+            },
+            as_of: state.revision(),
+        };
+        bench.alone.apply(Command::Container(connect)).result.unwrap();
+        bench.alone.state().container(id).unwrap().boot == 99
+    };
+    assert!(!is_admitted());
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(count(&bench.alone.state(), ContainerState::Lost), 1);
+    assert!(is_admitted());
+}

@@ -262,7 +262,10 @@ impl Watched {
         self.pace.advance(state, overdue, tally.fleet, is_any_ready, now);
         let is_mass = opening || state.breaker().open.is_some() || tally.is_mass(&windows.mass);
         let judged = signs.into_iter().filter_map(|(container, quiet, back_for)| {
-            let one_of_many = is_mass && !self.pace.has_released(container.id);
+            // The runner of a rebooted machine is admitted once its predecessor is fenced. After a power cut of all machines, no
+            // container would otherwise become ready again.
+            let has_successor = container.starts.rival.is_some() && !state.breaker_holds();
+            let one_of_many = is_mass && !has_successor && !self.pace.has_released(container.id);
             let judgement = plan::judge(container, quiet.silence, back_for, one_of_many, windows)?;
             Some((container.clone(), judgement))
         });
