@@ -164,6 +164,13 @@ groups:
           summary: "A replica's state directory cannot be saved, so its newest files exist in only one container."
           description: "`quorate cluster health` names the replica and the cause."
 
+      - alert: QuorateStateWentBack
+        expr: max by (job) (quorate_went_back_replicas) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica started from a save that may lack its last writes."
+          description: "`quorate events` has a `data_lost` event with the replica and the time of the save."
+
       - alert: QuorateBackupFailing
         expr: max by (job, destination) (quorate_backup_failures) > 0
         for: 15m

@@ -32,6 +32,7 @@ tests:
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 0+0x30}
+      - {series: 'quorate_went_back_replicas{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_backup_failures{job="quorate",instance="m1",destination="s3"}', values: 0+0x30}
       - {series: 'quorate_backup_age_seconds{job="quorate",instance="m1",destination="s3"}', values: 172000+0x30}
       - {series: 'quorate_backup_interval_seconds{job="quorate",instance="m1",destination="s3"}', values: 86400+0x30}
@@ -78,6 +79,7 @@ tests:
       - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_went_back_replicas{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_backup_failures{job="quorate",instance="m1",destination="s3"}', values: 1+0x30}
       - {series: 'quorate_backup_age_seconds{job="quorate",instance="m1",destination="s3"}', values: 173000+0x30}
       - {series: 'quorate_backup_interval_seconds{job="quorate",instance="m1",destination="s3"}', values: 86400+0x30}
@@ -112,6 +114,7 @@ tests:
           - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
           - {labels: '{alertname="QuorateDataLost"}', value: 1}
           - {labels: '{alertname="QuorateStateNotSaved"}', value: 1}
+          - {labels: '{alertname="QuorateStateWentBack"}', value: 1}
           - {labels: '{alertname="QuorateBackupFailing"}', value: 1}
           - {labels: '{alertname="QuorateBackupOverdue"}', value: 1}
           - {labels: '{alertname="QuorateLimitNear"}', value: 1}

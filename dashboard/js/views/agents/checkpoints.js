@@ -5,7 +5,7 @@ import { h } from "../../core/dom.js";
 import { bytes } from "../../core/format.js";
 import { actionMenu } from "../../ui/action.js";
 import { card, empty } from "../../ui/layout.js";
-import { age } from "../../ui/text.js";
+import { age, NONE } from "../../ui/text.js";
 import { cursorTable } from "../content/cursor-table.js";
 import { saveFile } from "../content/files.js";
 
@@ -56,7 +56,7 @@ function remove(name, { replica, version }) {
 
 /** @type {import("./types.js").Tab} */
 export function checkpointsTab(page, name) {
-  const list = cursorTable(page, { path: () => path`/agents/${name}/checkpoints` });
+  const list = cursorTable(page, { path: () => path`/agents/${name}/checkpoints?digests=false` });
   const none = empty({
     icon: "download",
     title: "No checkpoints yet",
@@ -75,7 +75,7 @@ export function checkpointsTab(page, name) {
         optional: true,
         cell: (row) => (row.restoring ? "At next start" : row.generation && `Generation ${row.generation}`),
       },
-      { title: "SHA-256", wide: true, optional: true, cell: (row) => h("code", row.sha256) },
+      { title: "SHA-256", wide: true, optional: true, cell: (row) => (row.sha256 ? h("code", row.sha256) : NONE) },
       {
         title: "",
         cell: (row) => actionMenu(`Actions for checkpoint ${row.version}`, [download(agent, row), remove(name, row)]),

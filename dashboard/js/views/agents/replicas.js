@@ -3,11 +3,11 @@
 import { path } from "../../api/client.js";
 import { canReadLogs } from "../../api/session.js";
 import { h } from "../../core/dom.js";
-import { bytes, cores, count, plural } from "../../core/format.js";
+import { bytes, cores, count, dateTime, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionMenu } from "../../ui/action.js";
 import { badge, stateBadge } from "../../ui/badge.js";
-import { stat } from "../../ui/layout.js";
+import { notice, stat } from "../../ui/layout.js";
 import { filterSelect, pagedTable } from "../../ui/table.js";
 import { age, NONE, objectLink, reasonText } from "../../ui/text.js";
 import { cancelMigration, migrate } from "./actions.js";
@@ -63,6 +63,19 @@ function figures({ name, counts, spec, generation, restarts, deployed_at: deploy
   );
 }
 
+/**
+ * Reports the latest start of a replica from a save that may lack its last writes.
+ * @param {Agent} agent
+ */
+function wentBackNotice({ replicas }) {
+  const all = replicas.flatMap(({ ordinal, went_back: wentBack }) => (wentBack ? [{ ordinal, ...wentBack }] : []));
+  const latest = all.sort((one, other) => other.at - one.at)[0];
+  if (!latest) return null;
+  const save = latest.saved_at === null ? "an empty state directory" : `its save of ${dateTime(latest.saved_at)}`;
+  const text = `: replica ${latest.ordinal} went back to ${save}. Any later writes are lost.`;
+  return notice("warn", h("span", age(latest.at), text));
+}
+
 /** @type {import("./types.js").Tab} */
 export function replicasTab(page, name) {
   /** @type {Agent} */
@@ -100,6 +113,6 @@ export function replicasTab(page, name) {
   });
   return (current) => {
     agent = current;
-    return [figures(agent), rolloutCard(agent), scheduleCard(agent), list.render()];
+    return [wentBackNotice(agent), figures(agent), rolloutCard(agent), scheduleCard(agent), list.render()];
   };
 }

@@ -12,6 +12,7 @@
  * @property {string} reason
  * @property {number} restarts
  * @property {string | null} [migration]
+ * @property {{at: number, saved_at: number | null}} [went_back]
  */
 /**
  * @typedef {{number: number, due: number | null, started_at: number, ended_at: number | null, result: string,
