@@ -86,8 +86,8 @@ class Redis:
     def __init__(self, scratch: Path) -> None:
         path = scratch / "socket"
         self.cli = ["redis-cli", "-s", path]
-        # With `everysec` and a slow disk, Redis replies before it writes. The small minimum causes frequent rewrites.
-        options = ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-min-size", "1mb"]
+        # With `everysec` and a slow disk, Redis replies before it writes. A rewrite would delete files during the check.
+        options = ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"]
         self.server = serve(
             ["redis-server", "--port", "0", "--unixsocket", path, *options],
             lambda: b"PONG" in subprocess.run([*self.cli, "ping"], capture_output=True, check=False).stdout,
@@ -107,6 +107,10 @@ class Redis:
         self.connection.sendall(f"HSET records {fields}\r\n".encode())
         reply = self.replies.readline()
         assert reply.startswith(b":"), reply
+        if number % 100 == 0:
+            # The reply is an error if the last rewrite is still running.
+            self.connection.sendall(b"BGREWRITEAOF\r\n")
+            self.replies.readline()
 
     def close(self) -> None:
         self.server.kill()
