@@ -216,9 +216,9 @@ async fn a_cluster_is_upgraded_back_and_forward_and_finalized_while_it_works() {
     );
     let client = cluster.client_of_all();
     let finalized = client.finalize().await.unwrap();
-    assert_eq!((finalized.before, finalized.version), (3, 4));
+    assert_eq!((finalized.before, finalized.version), (4, 5));
     let again = client.finalize().await.unwrap();
-    assert_eq!((again.before, again.version), (4, 4));
+    assert_eq!((again.before, again.version), (5, 5));
     let deployed = deploy_newer(&cluster, 1).await;
     assert!(deployed.status.success(), "{deployed:?}");
 
@@ -260,7 +260,7 @@ async fn a_new_cluster_begins_with_all_that_its_managers_speak() {
     cluster
         .eventually("it has their version", async || {
             let status = client.cluster_status().await;
-            status.is_ok_and(|status| status.version == 4)
+            status.is_ok_and(|status| status.version == 5)
         })
         .await;
 }

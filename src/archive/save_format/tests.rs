@@ -69,7 +69,13 @@ async fn the_bytes_of_segments_and_archives_do_not_change() {
     let segment = segment("dir/file", 5, b"hello");
     let digests = [segment.clone(), archive(Stored(segment, None)).await.unwrap()]
         .map(|bytes| digest::of(&bytes[..]).unwrap().id.to_string());
-    assert_eq!(digests, ["SEGMENT", "ARCHIVE"]);
+    assert_eq!(
+        digests,
+        [
+            "1f1e04dd8ce6f173c603e1d89400c7e3b4121219c02fca9f8e38699b99fe81db",
+            "39e63730146b783c37a67515505e9e271fc2cb9b5a4898469e99bb92107e7878"
+        ]
+    );
 }
 
 #[tokio::test]
