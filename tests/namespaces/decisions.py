@@ -157,6 +157,7 @@ def data(x: Objects) -> list[Call]:
             Call("keys.put", (keeper,), key, {"state": 1}, {"If-Match": '"1"'}, also=412),
             Call("keys.delete", (keeper,), key, own=is_last),
             Call("checkpoints.list", (stored,)),
+            Call("checkpoints.list", (stored,), {"digests": "false"}),
             Call("checkpoints.get", (stored, x.checkpoint)),
             Call("checkpoints.delete", (stored, x.checkpoint), own=is_last),
             Call("checkpoints.put", (stored,), upload, saved, own=is_last),
