@@ -68,7 +68,7 @@ impl Entry {
     }
 }
 
-/// What counts towards the limits of a save.
+/// The sizes that count towards the limits of a save.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     pub bytes: u64,

@@ -38,7 +38,7 @@ const TRANSFERS: usize = 7;
 const LARGE_TRANSFERS: usize = 3;
 const LARGE_BYTES: u64 = 16 << 20;
 
-/// What the state directories of one runner share.
+/// The watcher and the concurrency limits that all state directories of a runner share.
 pub(in crate::runner) struct SaveServices {
     watcher: Arc<watch::Watcher>,
     cuts: Semaphore,

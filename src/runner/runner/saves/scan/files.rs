@@ -23,7 +23,7 @@ use crate::{
 /// Small enough to stay in the processor's cache until it is hashed.
 const READ_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
-/// What shows without reading a file that it has not changed. Programs cannot set the change time.
+/// The metadata that shows whether a file has changed. Programs cannot set the change time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub inode: u64,
