@@ -23,7 +23,7 @@ impl Cluster {
         all.map(|(source, path)| SearchedPath { source, path }).collect()
     }
 
-    /// What was kept on disks is needed only where something is to be found out.
+    /// The contents of the disks are needed only to investigate a failed run.
     pub fn clean_up(&self, passed: bool) {
         if passed {
             self.runners
