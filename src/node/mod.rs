@@ -168,7 +168,7 @@ pub(crate) async fn run_until_drained(
         open_files,
         identity,
         &ports,
-        fatal,
+        fatal.clone(),
         shutdown.clone(),
     )
     .await?;
@@ -193,6 +193,8 @@ pub(crate) async fn run_until_drained(
             .clone()
             .run_until_cancelled_owned(base.blobs.clone().tend()),
     );
+    let halting = base.blobs.clone().halt_on_failure(fatal);
+    tasks.spawn_boxed(shutdown.clone().run_until_cancelled_owned(halting));
     let folding = crate::saves::fold_forever(base.consensus.clone(), base.blobs.clone());
     tasks.spawn_boxed(shutdown.clone().run_until_cancelled_owned(folding));
     let scrub = base.blobs.clone().scrub(base.config.blobs.scrub_rate.0);

@@ -1,15 +1,18 @@
 //! Verifies the content of a blob's file.
 //!
 //! A blob is identified by its SHA-256, which is slow to compute on processors without instructions for it. Once that digest is
-//! verified, the content's CRC-32 is kept in memory, and is enough to detect later damage.
+//! verified, the content's CRC-32 is kept in memory, and is enough to detect later damage. The other managers verify their copies
+//! of a new blob with it too. The scrubber always computes the SHA-256.
 
 use std::io::{self, BufReader, Read, Seek};
+
+use serde::{Deserialize, Serialize};
 
 use super::PART;
 use crate::model::{BlobId, digest};
 
 /// The size and the CRC-32 of content whose SHA-256 has been verified.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checksum {
     pub bytes: u64,
     crc: u32,

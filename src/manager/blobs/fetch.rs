@@ -10,7 +10,7 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{BlobError, Blobs, PART, Upload, Uploader};
+use super::{BlobError, Blobs, Checksum, PART, Upload, Uploader};
 use crate::{
     consensus::FetchStatusRequest,
     model::{Blob, ManagerId, Revision, error_chain},
@@ -45,6 +45,15 @@ impl PeerRequest for ReplicateRequest {
     type Answer = ();
 }
 
+/// The same from cluster version 4, with the checksum that spares the manager the SHA-256.
+#[derive(Debug, Serialize, Deserialize)]
+struct ReplicateVerifiedRequest(ReplicateRequest, Checksum);
+
+impl PeerRequest for ReplicateVerifiedRequest {
+    const ID: QuestionId = QuestionId(74);
+    type Answer = ();
+}
+
 /// Requests the next part of a blob. A manager that does not have the blob returns no data.
 #[derive(Debug, Serialize, Deserialize)]
 struct PartRequest {
@@ -67,10 +76,12 @@ impl Blobs {
         self.peers.answer(
             ConnectionKind::BLOBS,
             self,
-            |blobs, from, ReplicateRequest { blob, as_of }| async move {
-                Blob::check_size(blob.bytes)?;
-                let kept = blobs.fetch_from(&[from], blob, as_of).await;
-                kept.map_err(|error| error_chain(&error))
+|blobs, from, request: ReplicateRequest| async move { blobs.take_copy(from, request, None).await });
+        self.peers.answer(
+            ConnectionKind::BLOBS,
+            self,
+            |blobs, from, ReplicateVerifiedRequest(request, checksum)| async move {
+                blobs.take_copy(from, request, Some(checksum)).await
             },
         );
         self.peers.answer(
@@ -84,6 +95,19 @@ impl Blobs {
                     .map_err(|error| error.to_string())
             },
         );
+    }
+
+    async fn take_copy(
+        &self,
+        from: ManagerId,
+        request: ReplicateRequest,
+        checksum: Option<Checksum>,
+    ) -> Result<(), String> {
+        Blob::check_size(request.blob.bytes)?;
+        let kept = self
+            .fetch_from(&[from], request.blob, request.as_of, checksum)
+            .await;
+        kept.map_err(|error| error_chain(&error))
     }
 
     /// Whether the state of now names blobs that are not here, and that somebody may have.
@@ -104,21 +128,27 @@ impl Blobs {
         let votes = |id| usize::from(status.managers.get(&id).is_some_and(|one| one.voter));
         let voters: usize = status.managers.keys().map(|id| votes(*id)).sum();
         let limit = ANSWER + Duration::from_secs(blob.bytes / SLOWEST);
-        // Tasks of their own: those that are not waited for go on.
+        let checksum = self
+            .store
+            .checksum(blob.id)
+            .filter(|_| self.consensus.objects().is_v4());
+        // Each request is a task, so that it continues after the quorum is reached.
         let ask = |id: ManagerId| {
-            let peers = self.peers.clone();
+            let (peers, kind, request) = (
+                self.peers.clone(),
+                ConnectionKind::BLOBS,
+                ReplicateRequest { blob, as_of },
+            );
             spawn_boxed(async move {
-                (
-                    id,
-                    peers
-                        .ask_on(
-                            ConnectionKind::BLOBS,
-                            id,
-                            &ReplicateRequest { blob, as_of },
-                            limit,
-                        )
-                        .await,
-                )
+                let response = match checksum {
+                    Some(checksum) => {
+                        peers
+                            .ask_on(kind, id, &ReplicateVerifiedRequest(request, checksum), limit)
+                            .await
+                    }
+                    None => peers.ask_on(kind, id, &request, limit).await,
+                };
+                (id, response)
             })
         };
         let mut asked: FuturesUnordered<_> = self.peers.others().into_keys().map(ask).collect();
@@ -139,11 +169,17 @@ impl Blobs {
         let (leader, helpful) = (self.consensus.leader(), self.helpful.load(Ordering::Relaxed));
         let mut others = Vec::from_iter(self.peers.others().into_keys());
         others.sort_by_key(|id| (*id != helpful, Some(*id) == leader));
-        self.fetch_from(&others, blob, self.consensus.objects().revision())
+        self.fetch_from(&others, blob, self.consensus.objects().revision(), None)
             .await
     }
 
-    async fn fetch_from(&self, managers: &[ManagerId], blob: Blob, as_of: Revision) -> Result<(), BlobError> {
+    async fn fetch_from(
+        &self,
+        managers: &[ManagerId],
+        blob: Blob,
+        as_of: Revision,
+        checksum: Option<Checksum>,
+    ) -> Result<(), BlobError> {
         // It is never closed.
         let _place = self.fetches.acquire().await;
         for &manager in managers {
@@ -153,6 +189,7 @@ impl Blobs {
                 return Ok(());
             }
             if self.pull(manager, &mut upload, blob).await? {
+                upload.checksum = checksum;
                 match upload.finish(as_of).await {
                     Err(BlobError::Mismatch) => {
                         tracing::warn!(manager, blob = %blob.id, "a blob fetched from another manager failed verification")

@@ -14,6 +14,7 @@
 //! - A blob's checksum is verified just before it is served, except to managers that are replicating a new blob, and to readers of
 //!   saves. They verify what they get. A damaged file is deleted and fetched again.
 //! - Each manager verifies its files in the background, and the leader records the blobs that no manager has.
+//! - A failed sync stops the manager.
 //! - The replicated state decides when a blob is deleted; a clock alone never does.
 //! - An interrupted transfer resumes where it stopped, as long as the receiving process is still running. A blob is never
 //!   loaded into memory as a whole.
@@ -61,7 +62,7 @@ pub use self::{
 pub use crate::model::BlobCounts;
 use crate::{
     command::Stored,
-    consensus::Consensus,
+    consensus::{Consensus, Fatal, Halt},
     model::{Blob, BlobId, hub::Extent},
     peers::Peers,
     state::State,
@@ -134,6 +135,16 @@ impl Blobs {
         blobs.answer_peers();
         blobs.answer_removal_checks();
         Ok(blobs)
+    }
+
+    /// Waits until a sync fails, and then stops the manager.
+    #[doc(hidden)]
+    pub async fn halt_on_failure(self: Arc<Self>, fatal: Fatal) {
+        let mut failure = self.store.failure.subscribe();
+        let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
+        if let Ok(Some(why)) = why {
+            fatal(Halt::Storage(why));
+        }
     }
 
     /// What all blobs together may take, in bytes.

@@ -17,7 +17,10 @@ use std::{
 
 use bytes::Bytes;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 
 use super::{
     PART,
@@ -55,6 +58,8 @@ pub(super) struct Store {
     pub damaged: AtomicU64,
     /// There is something to fetch or to clear away.
     pub changed: Notify,
+    /// The error of a sync that has failed.
+    pub failure: watch::Sender<Option<String>>,
 }
 
 /// Marks a blob that has just been verified. Until this is dropped, it is not verified again for each manager that fetches it.
@@ -73,15 +78,12 @@ pub(super) async fn blocking<T: Send + 'static>(
     run_blocking(work).await.map_err(io::Error::other)?
 }
 
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
 impl Store {
     pub(super) async fn open(dir: PathBuf) -> io::Result<Arc<Self>> {
         blocking(move || {
             fs::create_dir_all(dir.join(PARTIAL))?;
-            dir.parent().map_or(Ok(()), sync_dir)?;
+            dir.parent()
+                .map_or(Ok(()), |parent| File::open(parent)?.sync_all())?;
             // Nobody knows how much of them a crash has left.
             for left in fs::read_dir(dir.join(PARTIAL))? {
                 fs::remove_file(left?.path())?;
@@ -107,6 +109,7 @@ impl Store {
                 uploads: Uploads::default(),
                 damaged: AtomicU64::new(0),
                 changed: Notify::new(),
+                failure: watch::Sender::default(),
             }))
         })
         .await
@@ -142,6 +145,29 @@ impl Store {
         Fresh(self, id)
     }
 
+    /// Syncs a file or the directory. Blocks.
+    ///
+    /// Linux reports a write error only once, so no later sync proves anything. A file that does not fit on the disk is merely discarded.
+    pub(super) fn sync(&self, file: &File) -> io::Result<()> {
+        if let Err(error) = file.sync_all() {
+            let is_full = matches!(
+                error.kind(),
+                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            );
+            if !(is_full && file.metadata().is_ok_and(|found| found.is_file())) {
+                self.failure.send_replace(Some(format!(
+                    "cannot sync the blobs in {}: {error}",
+                    self.dir.display()
+                )));
+            }
+            return Err(error);
+        }
+        self.failure
+            .borrow()
+            .clone()
+            .map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+
     /// Syncs a verified file, and gives it the blob's name. Blocks.
     pub(super) fn keep(
         &self,
@@ -150,7 +176,7 @@ impl Store {
         as_of: Revision,
     ) -> io::Result<()> {
         if !planted!(BlobNotSynced) {
-            file.sync_all()?;
+            self.sync(file)?;
         }
         let mut held = self.lock();
         fs::rename(path, self.path(blob.id))?;
@@ -167,7 +193,7 @@ impl Store {
             .fetch_sub(before.map_or(0, |before| before.bytes), Ordering::Relaxed);
         drop(held);
         self.changed.notify_one();
-        sync_dir(&self.dir)
+        self.sync(&File::open(&self.dir)?)
     }
 
     /// Keeps a blob for an entry that is to come. Whether it is here, undamaged and durable.
@@ -175,9 +201,11 @@ impl Store {
         if !self.note_pin(blob.id, as_of) || self.verified(blob).await?.is_none() {
             return Ok(false);
         }
-        // Whoever gave it its name may not have synced that yet, or may have died before.
-        let dir = self.dir.clone();
-        blocking(move || sync_dir(&dir)).await.map(|()| true)
+        // The task or process that renamed the file may not have synced the directory.
+        let store = self.clone();
+        blocking(move || store.sync(&File::open(&store.dir)?))
+            .await
+            .map(|()| true)
     }
 
     /// As [`Self::pin`], of a blob that this process has just made durable.
@@ -192,8 +220,11 @@ impl Store {
 
     /// A blob's file, at its beginning, if it is here and is what its name says. One that is not is deleted.
     pub(super) async fn verified(self: &Arc<Self>, blob: Blob) -> io::Result<Option<File>> {
-        let known = self.lock().get(&blob.id).and_then(|one| one.checksum);
-        self.verified_by(blob, known).await
+        self.verified_by(blob, self.checksum(blob.id)).await
+    }
+
+    pub(super) fn checksum(&self, id: BlobId) -> Option<Checksum> {
+        self.lock().get(&id)?.checksum
     }
 
     async fn verified_by(self: &Arc<Self>, blob: Blob, known: Option<Checksum>) -> io::Result<Option<File>> {

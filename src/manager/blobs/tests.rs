@@ -154,3 +154,29 @@ async fn neither_a_runners_upload_nor_the_scrub_relies_on_the_crc() {
     fs::write(dir.path().join(blob.id.to_string()), COLLISION).unwrap();
     assert!(!store.is_intact_on_disk(blob).await.unwrap());
 }
+
+#[tokio::test]
+async fn no_blob_counts_as_durable_after_a_failed_sync() {
+    let (_dir, store) = store().await;
+    let blob = put(&store, b"before", 1).await;
+    assert!(store.sync(&fs::File::open("/dev/null").unwrap()).is_err());
+    assert!(store.pin(blob, 2).await.is_err());
+    assert!(
+        begin(&store, named(b"after"), b"after")
+            .await
+            .finish(2)
+            .await
+            .is_err()
+    );
+}
+
+#[tokio::test]
+async fn a_copy_is_verified_with_the_checksum_of_its_sender() {
+    let ((_one, sender), (_other, store)) = (store().await, store().await);
+    let blob = put(&sender, b"abc", 1).await;
+    for (bytes, is_kept) in [(b"abd", false), (b"abc", true)] {
+        let mut upload = begin(&store, blob, bytes).await;
+        upload.checksum = sender.checksum(blob.id);
+        assert_eq!(upload.finish(1).await.is_ok(), is_kept);
+    }
+}

@@ -86,7 +86,7 @@ pub struct Upload {
     store: Arc<Store>,
     uploader: Uploader,
     blob: Blob,
-    /// The content's checksum, if the caller has computed the blob's id itself.
+    /// The content's checksum, if the caller or another manager has computed the blob's id.
     pub(super) checksum: Option<Checksum>,
     turn: OwnedMutexGuard<Option<Partial>>,
 }
