@@ -45,6 +45,8 @@ pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
 /// The rank of a container that passed the filters. Fields are compared in order, and the lowest rank is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::plan) struct CandidateRank {
+    /// Starting anywhere but with its open state directory loses the writes since the last save.
+    loses_writes: bool,
     crashed_here: bool,
     /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
     crowd: [usize; 3],
@@ -62,6 +64,7 @@ pub(in crate::plan) struct Choice<'a> {
     strategy: Strategy,
     has_namespace: bool,
     crashed_in: Option<ContainerId>,
+    has_directory: Option<ContainerId>,
     /// The container that the replica has just left, which has its bundles.
     has_bundles: Option<ContainerId>,
     crowd: Vec<TopologyCounts<'a>>,
@@ -85,6 +88,7 @@ impl<'a> Choice<'a> {
             strategy: spec.strategy,
             has_namespace: state.namespace_of(&spec.name).is_some(),
             crashed_in: crashed.map(|(_, container)| container),
+            has_directory: None,
             has_bundles: replica
                 .filter(|_| spec.bundles.is_some())
                 .and_then(|replica| replica.previous)
@@ -101,6 +105,7 @@ impl<'a> Choice<'a> {
         let near = |company: &TopologyCounts<'a>| company.near(container);
         Ok(CandidateRank {
             crashed_here: self.crashed_in == Some(container.id),
+            loses_writes: self.has_directory.is_some_and(|id| id != container.id),
             crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
             claims_container: self.has_namespace && self.state.awaits_tenant(container),
@@ -112,7 +117,11 @@ impl<'a> Choice<'a> {
     /// Also applies what restricts one replica of the agent.
     pub(super) fn for_replica(self, replica: ReplicaId) -> Self {
         let applicant = self.applicant.for_replica(replica);
-        Self { applicant, ..self }
+        Self {
+            applicant,
+            has_directory: self.state.open_directory_of(replica),
+            ..self
+        }
     }
 
     /// Takes this container only where no other one fits.

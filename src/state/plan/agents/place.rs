@@ -29,7 +29,7 @@ use crate::{
     command::{AgentCommand, Binding, Command, Preemption},
     model::{Agent, AgentId, ContainerId, ReplicaId, Resources, Timestamp},
     state::{
-        State, UNSCHEDULABLE_AFTER,
+        State,
         fit::{self, Offer},
     },
 };
@@ -189,8 +189,7 @@ impl Planner {
                     Err(reason) => {
                         // What this plan supposes may never come true.
                         line.sleeps = plan.bindings.is_empty();
-                        // The others are not restricted to the container that keeps this one.
-                        let is_tied = state.tie(*id).is_some();
+                        let is_tied = has_own_restriction(state, *id, &line.replicas);
                         let more = if is_tied {
                             0
                         } else {
@@ -360,7 +359,8 @@ impl Line {
             .filter_map(|id| Some((*id, state.agent(id.agent)?.replica(id.ordinal)?)));
         let mut untold = all.filter(|(_, replica)| !replica.unschedulable).peekable();
         self.told = untold.peek().is_none();
-        let overdue = untold.filter(|(_, replica)| now.since(replica.waiting_since) >= UNSCHEDULABLE_AFTER);
+        let overdue =
+            untold.filter(|(id, replica)| now.since(replica.waiting_since) >= state.unschedulable_after(*id));
         let replicas: Vec<_> = overdue.map(|(id, _)| id).take(limit).collect();
         let reason = Choice::of(state, state.agent(replicas.first()?.agent)?, None)
             .for_replica(replicas[0])
@@ -385,6 +385,13 @@ impl<'a> Turn<'a> {
     fn next(&mut self, n: usize) -> Option<Reverse<(ReplicaId, usize)>> {
         Some(Reverse((*self.replicas.next()?, n)))
     }
+}
+
+/// Whether later replicas of a line may fit where this one does not, because of its files.
+fn has_own_restriction(state: &State, id: ReplicaId, line: &BTreeSet<ReplicaId>) -> bool {
+    state.tie(id).is_some()
+        || state.rebooting_container(id).is_some()
+        || state.needs_runner_0_4(id) && !line.range(id..).all(|later| state.needs_runner_0_4(*later))
 }
 
 fn binding(state: &State, replica: ReplicaId, container: ContainerId) -> Option<Binding> {

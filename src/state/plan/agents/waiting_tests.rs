@@ -1,12 +1,14 @@
 //! What a planner remembers of those who wait.
 
 use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+use serde_json::json;
 
 use super::*;
 use crate::{
-    command::{AgentCommand, Command, ContainerCommand, Precondition},
+    command::{AgentCommand, Command, ContainerCommand, Outcome, Precondition},
     model::{AgentId, ContainerState, Desired, HostInfo, Strategy},
-    state::fixture::StateFixture,
+    plan::{Wait, Waits},
+    state::fixture::{StateFixture, replica},
 };
 
 /// Plans on the state as it is.
@@ -257,4 +259,97 @@ fn plan_speed() {
              with apply {all:?}"
         );
     }
+}
+
+/// Agent 1 has its state directory in container 2, which is fenced. Container 1 would be chosen among equals.
+fn fenced(has_rebooted: bool) -> StateFixture {
+    let mut bench = StateFixture::with_room(2).at_version(4);
+    bench.running_in(&[2], 1, 100, json!({"checkpoint": {"directory": true}}));
+    bench.open_directory(replica(1));
+    if has_rebooted {
+        let mut connect = bench.connecting(2, 2, None, Resources::default());
+        if let Command::Container(ContainerCommand::Connect { start, .. }) = &mut connect {
+            start.lock = 2;
+        }
+        assert!(matches!(
+            bench.apply(connect),
+            Ok(Outcome::NotAdmitted { retry: true, .. })
+        ));
+    }
+    bench.judge(2, ContainerState::Lost, true).unwrap();
+    bench
+}
+
+fn planned(planner: &mut Planner, bench: &StateFixture) -> Option<u64> {
+    let plan = plan(planner, bench, 10);
+    plan.bindings.first().map(|one| one.container.0)
+}
+
+#[test]
+fn a_replica_waits_for_a_rebooted_machine_but_not_for_a_silent_one() {
+    assert_eq!(planned(&mut Planner::default(), &fenced(false)), Some(1));
+    let (mut bench, mut planner) = (fenced(true), Planner::default());
+    assert_eq!(planned(&mut planner, &bench), None);
+    let wait = Waits::new(&bench.state).of(bench.state.agent(replica(1).agent).unwrap());
+    assert!(matches!(wait, Wait::Refused { why, .. } if why.contains("is reconnecting")));
+    // Neither a cordon nor an earlier move after crashes is a reason to lose writes.
+    bench
+        .container_command(ContainerCommand::Cordon {
+            id: ContainerId(2),
+            reason: "maintenance".into(),
+            condition: Precondition::Any,
+        })
+        .unwrap();
+    bench.count_crash_move(replica(1));
+    bench.connect(2, 2, None).unwrap();
+    bench
+        .assess(
+            2,
+            2,
+            HostInfo {
+                number: 1,
+                ..HostInfo::default()
+            },
+        )
+        .unwrap();
+    assert_eq!(planned(&mut planner, &bench), Some(2));
+}
+
+#[test]
+fn a_replica_moves_if_its_rebooted_machine_has_no_room() {
+    let (mut bench, mut planner) = (fenced(true), Planner::default());
+    bench
+        .connect_with(
+            2,
+            2,
+            None,
+            Resources {
+                cpu_millis: 50,
+                ..Resources::default()
+            },
+        )
+        .unwrap();
+    assert_eq!(planned(&mut planner, &bench), None);
+    bench
+        .assess(
+            2,
+            2,
+            HostInfo {
+                number: 1,
+                ..HostInfo::default()
+            },
+        )
+        .unwrap();
+    assert_eq!(planned(&mut planner, &bench), Some(1));
+}
+
+#[test]
+fn a_replica_moves_if_its_rebooted_machine_dies_again() {
+    let (mut bench, mut planner) = (fenced(true), Planner::default());
+    assert_eq!(planned(&mut planner, &bench), None);
+    bench.pass(21);
+    for command in planner.review(bench.state.now(), 10) {
+        bench.apply(command).unwrap();
+    }
+    assert_eq!(planned(&mut planner, &bench), Some(1));
 }

@@ -60,6 +60,7 @@ impl<'a> Waits<'a> {
         let company = spec.anti_affinity.len()
             + spec.ports.len()
             + spec.depends_on.len()
+            + usize::from(spec.has_state_dir())
             + usize::from(spec.container.is_some() || spec.image.is_some() && spec.replicas > 1);
         let namespace = self.state.namespace_of(&spec.name).map(|one| &one.name);
         let shared = (company == 0).then(|| (Needs::of(spec), namespace));
@@ -78,10 +79,13 @@ impl<'a> Waits<'a> {
     }
 
     fn look(&self, agent: &'a Agent) -> Wait {
-        let (applicant, mut refusals) = (
+        let (mut applicant, mut refusals) = (
             FeasibilityChecker::of(self.state, agent),
             FilterSummary::default(),
         );
+        if let Some(waiting) = agent.replica_ids().find(|id| self.state.is_pending(*id)) {
+            applicant = applicant.for_replica(waiting);
+        }
         if let Err(why) = applicant.dependencies() {
             let (why, remedy) = (why.to_string().into(), why.remedy());
             return Wait::Refused { why, remedy };

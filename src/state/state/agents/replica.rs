@@ -104,7 +104,8 @@ impl State {
                 .agents
                 .get(&id.agent)
                 .and_then(|agent| agent.replica(id.ordinal));
-            let overdue = replica.is_some_and(|one| self.now.since(one.waiting_since) >= UNSCHEDULABLE_AFTER);
+            let overdue =
+                replica.is_some_and(|one| self.now.since(one.waiting_since) >= self.unschedulable_after(*id));
             if overdue && self.is_pending(*id) {
                 self.change_replica(*id, |replica| {
                     (replica.unschedulable, replica.reason) = (true, Some(reason.clone()));

@@ -25,6 +25,8 @@ pub(in crate::state) struct DirectoryUse {
     /// The runner's number for the last restore.
     restore: Option<u64>,
     went_back: Option<WentBack>,
+    /// See [`super::reboots`].
+    pub(super) awaits_reboot: bool,
 }
 
 impl State {
@@ -42,7 +44,10 @@ impl State {
         if used.open_in.is_some() {
             let went_back = WentBack {
                 at: self.now,
-                saved_at: self.checkpoint(replica).map(|latest| latest.at),
+                saved_at: self.checkpoint(replica).map(|latest| {
+                    self.chain(replica, latest.version)
+                        .map_or(latest.at, |chain| chain.taken_at)
+                }),
             };
             used.went_back = Some(went_back);
             self.touch_agent(replica.agent);
@@ -91,6 +96,11 @@ impl State {
             .iter()
             .filter_map(|(replica, used)| Some((*replica, used.went_back?)));
         all.filter(move |(_, one)| now.since(one.at) < RECENT)
+    }
+
+    /// The container whose directory may have writes that are in no save.
+    pub(crate) fn open_directory_of(&self, replica: ReplicaId) -> Option<ContainerId> {
+        self.directory_use(replica).open_in
     }
 
     pub(super) fn is_writing(&self, replica: ReplicaId) -> bool {

@@ -6,6 +6,7 @@ mod chunks;
 pub(super) mod folds;
 pub(super) mod going_back;
 mod lost_blobs;
+mod reboots;
 pub(super) mod restore_points;
 pub(super) mod saves;
 mod unsaved;

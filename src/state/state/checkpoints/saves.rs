@@ -39,6 +39,8 @@ pub(super) struct Chain {
     pub deltas: Vec<Delta>,
     /// Whether its process had exited.
     pub is_last: bool,
+    /// The time of its cut. The checkpoint's own time never decreases, so it is too late after a clock was ahead.
+    pub taken_at: Timestamp,
 }
 
 /// A segment as a runner sent it.
@@ -215,7 +217,7 @@ impl State {
             is_replaced: false,
         };
         chain.deltas.extend(save.segments.iter().map(delta));
-        chain.is_last = link.is_last;
+        (chain.is_last, chain.taken_at) = (link.is_last, save.at.min(self.now));
         let change = |state: &mut Self| {
             state.saves_mut(replica).chains.insert(version, Arc::new(chain));
             state.set_checkpoints(replica, kept);

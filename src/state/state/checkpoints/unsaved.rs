@@ -34,6 +34,7 @@ impl State {
     /// Records that a replica becomes active in a container. Anywhere but with its unsaved directory, it loses those writes.
     pub(in crate::state) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
         self.restore_checkpoint(replica);
+        self.set_awaits_reboot(replica, false);
         if let Some(kept) = self
             .unsaved
             .get(&replica)

@@ -4,6 +4,7 @@ pub(super) mod container;
 mod cordon;
 mod cut_off;
 mod enroll;
+mod fencing;
 mod host_info;
 mod incarnations;
 mod index;

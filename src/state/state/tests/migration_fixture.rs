@@ -133,6 +133,25 @@ impl StateFixture {
         .unwrap();
     }
 
+    /// Opens the state directory of a running replica.
+    pub(crate) fn open_directory(&mut self, replica: ReplicaId) {
+        let (writer, restore) = (writer(&self.state, self.state.active(replica).unwrap()), Some(1));
+        self.apply(
+            crate::command::SaveCommand::Open {
+                replica,
+                writer,
+                restore,
+            }
+            .into(),
+        )
+        .unwrap();
+    }
+
+    /// Records that a replica was once moved because it kept crashing.
+    pub(crate) fn count_crash_move(&mut self, replica: ReplicaId) {
+        self.state.change_replica(replica, |one| one.moves += 1);
+    }
+
     /// Gives an agent a spec for which its processes are replaced.
     pub(crate) fn update_command(&mut self, agent: u64) {
         let mut spec = (*self.state.agent(AgentId(agent)).unwrap().spec).clone();

@@ -40,6 +40,9 @@ impl fmt::Display for FilterFailure<'_> {
                 f.write_str("belongs to a pool, and is reserved for another namespace's agents")
             }
             Self::UnsavedElsewhere => f.write_str("does not have the replica's unsaved state directory"),
+            Self::AwaitsReboot => {
+                f.write_str("does not have the replica's state directory, whose machine is reconnecting")
+            }
             Self::RunnerBefore04 => f.write_str("has a runner older than 0.4, which cannot read its saves"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
@@ -92,6 +95,7 @@ impl FilterFailure<'_> {
                 "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
             }
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
+            Self::AwaitsReboot => "wait: it moves within half a minute if that machine does not return",
             Self::OldRunner | Self::RunnerBefore03 | Self::RunnerBefore04 => {
                 "upgrade the runner in one of them"
             }
@@ -132,6 +136,9 @@ impl FilterFailure<'_> {
             }
             Self::OtherNamespace => format!("{n} {is} reserved for another namespace"),
             Self::UnsavedElsewhere => format!("{n} {does} not have its unsaved state directory"),
+            Self::AwaitsReboot => {
+                format!("{n} {does} not have its state directory, whose machine is reconnecting")
+            }
             Self::RunnerBefore04 => format!("{n} {has} a runner older than 0.4, which cannot read its saves"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {

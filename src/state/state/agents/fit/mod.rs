@@ -137,6 +137,8 @@ pub enum FilterFailure<'a> {
     OtherNamespace,
     /// The container's runner cannot read the format of the agent's saves.
     RunnerBefore04,
+    /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
+    AwaitsReboot,
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -147,6 +149,9 @@ pub struct FeasibilityChecker<'a> {
     shunned: Vec<TopologyCounts<'a>>,
     /// The container that has the replica's unsaved state directory.
     tie: Option<ContainerId>,
+    /// The container from which a reboot has removed the replica, and whether the replica still waits for it.
+    rebooted: Option<ContainerId>,
+    awaits_reboot: bool,
     agent: AgentId,
     replica: Option<ReplicaId>,
     service: Option<String>,
@@ -169,6 +174,8 @@ impl<'a> FeasibilityChecker<'a> {
             spec,
             shunned,
             tie: None,
+            rebooted: None,
+            awaits_reboot: false,
             agent: agent.id,
             replica: None,
             service,
@@ -185,6 +192,8 @@ impl<'a> FeasibilityChecker<'a> {
         let tie = self.state.tie(replica).map(|container| container.id);
         Self {
             tie,
+            rebooted: self.state.rebooted_container(replica),
+            awaits_reboot: self.state.rebooting_container(replica).is_some(),
             replica: Some(replica),
             ..self
         }
@@ -205,11 +214,17 @@ impl<'a> FeasibilityChecker<'a> {
     pub fn check_offer(&self, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
         self.dependencies()?;
         let needs = Needs::of(self.spec);
+        let is_returning = self.rebooted == Some(offer.container.id);
         match self.tie {
+            // A cordon keeps the replicas that are already there.
+            None if is_returning && offer.container.drain.is_none() => state(offer.container)?,
             None => open(offer.container)?,
             // A cordon or a drain would otherwise leave the replica without any container.
             Some(tie) if tie == offer.container.id => state(offer.container)?,
             Some(_) => return Err(FilterFailure::UnsavedElsewhere),
+        }
+        if self.awaits_reboot && !is_returning {
+            return Err(FilterFailure::AwaitsReboot);
         }
         suited(needs, offer)?;
         if offer.container.reserved_service() != self.service.as_deref() {

@@ -352,3 +352,27 @@ fn a_staged_segment_is_used_once_or_released() {
         .unwrap();
     assert_eq!(bench.state.blob_bytes(), 0);
 }
+
+#[test]
+fn a_clock_that_was_ahead_does_not_hide_how_far_a_replica_went_back() {
+    let mut bench = running();
+    let at = bench.state.now();
+    bench.pass(3600);
+    save(&mut bench, 1);
+    let saves = [NewSave {
+        at,
+        ..next(&bench, 1, 2)
+    }];
+    assert!(put(&mut bench, batch(2), &saves));
+    bench
+        .apply(
+            SaveCommand::Open {
+                replica: replica(1),
+                writer: saves[0].writer,
+                restore: Some(1),
+            }
+            .into(),
+        )
+        .unwrap();
+    assert_eq!(bench.state.went_back(replica(1)).unwrap().saved_at, Some(at));
+}
