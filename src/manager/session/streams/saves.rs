@@ -18,7 +18,7 @@ use super::{
     directory,
 };
 use crate::{
-    blobs::PART,
+    blobs::{BlobError, PART},
     command::{NewSave, Rejection, SaveCommand, Writer},
     consensus::DEADLINE,
     model::{
@@ -39,6 +39,10 @@ use crate::{
 
 /// How long a reader may take to receive a response, or to send its next request.
 const READER_IDLE: Duration = Duration::from_secs(120);
+
+/// The bounds of the check before the save after an exit. Scrubbing covers the rest.
+const VERIFIED_BYTES: u64 = 256 << 20;
+const VERIFIED_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) async fn open(
     core: &Core,
@@ -145,10 +149,32 @@ fn check(core: &Core, state: &State, save: &NewSave, bytes: u32) -> CallResult {
 
 /// As [`check`], before anything is stored. This manager may be behind, so only a read through the quorum can refuse.
 async fn admit(core: &Core, save: &NewSave, bytes: u32) -> CallResult {
-    if check(core, &core.consensus.objects(), save, bytes).is_ok() {
-        return Ok(());
+    if check(core, &core.consensus.objects(), save, bytes).is_err() {
+        check(core, &*core.consensus.read().await.map_err(failed)?, save, bytes)?;
     }
-    check(core, &*core.consensus.read().await.map_err(failed)?, save, bytes)
+    // The runner may delete its directory after this save, so this is the last chance to replace lost data. It retries until the leader
+    // has recorded the loss, and then sends all files.
+    let is_final_delta = save.link.is_last && !save.link.is_full;
+    if is_final_delta && timeout(VERIFIED_WITHIN, is_base_lost(core, save)).await == Ok(true) {
+        return Err(opened(&core.consensus.objects(), save.replica));
+    }
+    Ok(())
+}
+
+/// Whether a delta builds on a blob of which no reachable manager has an intact copy. The newest are verified first.
+async fn is_base_lost(core: &Core, save: &NewSave) -> bool {
+    let segments = save
+        .link
+        .after
+        .and_then(|after| core.consensus.objects().save_segments(save.replica, after));
+    let mut bytes = 0;
+    for Segment { blob, .. } in segments.unwrap_or_default().into_iter().rev() {
+        bytes += blob.bytes;
+        if bytes <= VERIFIED_BYTES && matches!(core.blobs.read(blob).await, Err(BlobError::Missing(_))) {
+            return true;
+        }
+    }
+    false
 }
 
 async fn put_batched(
