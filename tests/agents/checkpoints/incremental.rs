@@ -164,6 +164,16 @@ async fn a_running_replica_replaces_a_save_that_the_managers_have_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_directory_is_not_given_up_for_a_save_with_unnoticed_damage() {
+    let stage = deployed(Stage::with_processes(&[]).await).await;
+    write_and_save(&stage, "thursday").await;
+    damage(&stage, &[0, 1, 2], "thursday").await;
+    pause(&stage).await;
+    stage.ok("agent resume app --wait").await;
+    assert_eq!(inside(&stage, "cat notes").await, "thursday");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_quota_names_the_largest_file_and_overwritten_blocks_are_released() {
     let stage = deployed(Stage::without_docker(Cluster::of(3).set("blobs.quota", 4_000_000)).await).await;
     inside(
@@ -224,4 +234,37 @@ async fn deleting_a_saved_file_makes_room_for_a_large_change() {
     stage.needs_attention("state_not_saved", "video").await;
     inside(&stage, "rm video").await;
     stage.until("app", |app| !app.reason.contains("not saved")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_was_written_for_archives_still_gets_them() {
+    const IN_FILE: &str = "tar -xOf $QUORATE_CHECKPOINT notes";
+    let mut stage = deployed(Stage::with_processes(&[]).await).await;
+    inside(&stage, "printf thursday >notes").await;
+    stage.ok("agent restart app --wait").await;
+    assert_eq!(inside(&stage, IN_FILE).await, "thursday");
+
+    stage
+        .add_process_with("b", |command| {
+            _ = command.env("QUORATE_AGENTS_SAVE_ARCHIVES", "true")
+        })
+        .await;
+    stage.ok("container cordon a").await;
+    pause(&stage).await;
+    stage.ok("agent resume app --wait").await;
+    assert_eq!(
+        inside(&stage, &format!("{IN_FILE}; printf friday >notes")).await,
+        "thursday"
+    );
+    stage.ok("agent restart app --wait").await;
+    assert_eq!(inside(&stage, "cat notes").await, "friday");
+    let listed = stage
+        .client
+        .checkpoints_without_digests("app", &Page::default())
+        .await
+        .unwrap();
+    assert_eq!(
+        inside(&stage, "sha256sum <$QUORATE_CHECKPOINT").await[..64],
+        listed.items.last().unwrap().sha256
+    );
 }

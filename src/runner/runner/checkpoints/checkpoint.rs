@@ -1,7 +1,7 @@
 //! The checkpoint of one placement: the file that `QUORATE_CHECKPOINT` names, and the saving of the next one.
 //!
-//! The file is the latest checkpoint that managers have acknowledged, and is not there while the replica has none. It is held
-//! against its hash before each start, so nothing has to be synced here, and nothing that the agent does to it is believed.
+//! The file is the latest checkpoint that the managers have acknowledged, and is absent while the replica has none. Its hash is
+//! verified before each start, so it need not be synced or trusted. Incremental saves do not replace it.
 
 use std::{
     fs::{self, Permissions},
@@ -120,7 +120,7 @@ impl CheckpointFile {
     }
 
     /// The replica's latest checkpoint, as far as this runner knows.
-    pub(super) fn latest(&self) -> Option<Checkpoint> {
+    pub(in crate::runner) fn latest(&self) -> Option<Checkpoint> {
         self.known().latest
     }
 
@@ -166,7 +166,7 @@ impl CheckpointFile {
         }
     }
 
-    async fn put_in_place(&self, from: &str) -> io::Result<()> {
+    pub(super) async fn put_in_place(&self, from: &str) -> io::Result<()> {
         let (from, to, owner) = (self.path(from), self.path(FILE), self.known().owner);
         blocking(move || {
             fs::set_permissions(&from, Permissions::from_mode(0o400))?;

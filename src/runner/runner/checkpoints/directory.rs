@@ -19,14 +19,14 @@ use super::{
     flush::{Flush, sync_dir},
     freeze::Frozen,
     marker::{Marker, Origin},
-    ownership,
+    ownership, snapshot,
     store::{DIR, StateStore, entries, ignore_absent},
     unused,
 };
 use crate::{
     archive::{self, Kind},
     machine::boot_id,
-    model::{AgentState, Checkpoint, DirectoryStatus, Revision, error_chain},
+    model::{AgentState, Checkpoint, DirectoryStatus, MAX_STATE_DIR_BYTES, Revision, error_chain},
     runner::{
         agents::{
             dirs::passable,
@@ -202,6 +202,11 @@ impl Actor {
             Ok((marker, entry))
         });
         let (marker, entry) = prepared.await.map_err(|error| not_restored(latest, &error))?;
+        if let Some(save) =
+            latest.filter(|latest| latest.incremental && latest.blob.bytes <= MAX_STATE_DIR_BYTES)
+        {
+            self.provide_archive(&entry, save.blob.bytes).await;
+        }
         // Until the directory is open, losing it would go unreported. But a replica without a lease must restart without the managers.
         let opening = self.await_open(order, &mut saver);
         let opened = match is_restart && !order.is_exclusive() {
@@ -212,6 +217,30 @@ impl Actor {
         // one too: its last save closes the directory.
         let written = blocking(move || marker.write(&entry).and_then(|()| passable(&entry))).await;
         opened.and(written.map_err(|error| not_restored(latest, &error)))
+    }
+
+    /// Writes the file that `QUORATE_CHECKPOINT` names. Programs written for whole archives may read it, or test whether it exists.
+    ///
+    /// A failure does not stop the start: a full disk must not take down the programs that ignore the file.
+    async fn provide_archive(&self, entry: &Path, bytes: u64) {
+        let (dir, file) = (entry.join(DIR), self.home().join(checkpoint::FILE));
+        let written = blocking(move || {
+            ignore_absent(fs::remove_file(&file))?;
+            let disk = rustix::fs::statvfs(&dir)?;
+            if disk.f_bavail.saturating_mul(disk.f_frsize) / 2 < bytes {
+                return Err(io::Error::other(
+                    "it would take more than half of the free disk space",
+                ));
+            }
+            let written = snapshot::write(&dir, &file).inspect_err(|_| _ = fs::remove_file(&file));
+            written.map_err(|error| io::Error::other(error_chain(&error)))
+        });
+        if let Err(error) = written
+            .await
+            .and(self.checkpoint.put_in_place(checkpoint::FILE).await)
+        {
+            tracing::warn!(replica = %self.replica, %error, "cannot write the file in QUORATE_CHECKPOINT");
+        }
     }
 
     /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.

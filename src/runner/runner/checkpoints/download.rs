@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesOrdered};
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc,
@@ -27,6 +28,9 @@ use crate::{
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 
+/// One part is verified while the next is received, and the manager reads the third.
+const PARTS_IN_FLIGHT: usize = 3;
+
 /// Writes a save's archive to a new file.
 pub(super) async fn to_file(
     services: &RunnerServices,
@@ -34,7 +38,7 @@ pub(super) async fn to_file(
     save: Checkpoint,
     path: &Path,
 ) -> io::Result<()> {
-    let (mut remote, tree) = RemoteSave::open(services, placement, save).await?;
+    let (remote, tree) = RemoteSave::open(services, placement, save).await?;
     let mut file = tokio::fs::File::options()
         .write(true)
         .create_new(true)
@@ -120,23 +124,30 @@ impl Actor {
         parts: &mpsc::Sender<Vec<u8>>,
         sent: &mut u64,
     ) -> io::Result<Tree> {
-        let (mut remote, tree) = RemoteSave::open(&self.context.facilities, self.id, save).await?;
-        let (mut end, mut reported) = (0, Instant::now());
-        for part in Export::new(&tree) {
-            end += part.size() as u64;
-            if end <= *sent {
-                tokio::task::yield_now().await;
-                continue;
+        let (remote, tree) = RemoteSave::open(&self.context.facilities, self.id, save).await?;
+        let (mut templates, mut skipped) = (Export::new(&tree), 0);
+        while skipped < *sent
+            && let Some(part) = templates.next()
+        {
+            skipped += part.size() as u64;
+            tokio::task::yield_now().await;
+        }
+        let (mut filling, mut reported) = (FuturesOrdered::new(), Instant::now());
+        loop {
+            while filling.len() < PARTS_IN_FLIGHT
+                && let Some(part) = templates.next()
+            {
+                filling.push_back(remote.fill(part));
             }
-            parts
-                .send(remote.fill(part).await?)
-                .await
-                .map_err(io::Error::other)?;
-            *sent = end;
+            let Some(part) = filling.next().await.transpose()? else {
+                break;
+            };
+            *sent += part.len() as u64;
+            parts.send(part).await.map_err(io::Error::other)?;
             if reported.elapsed() >= PROGRESS_EVERY {
                 let progress = format!(
                     "restoring its state directory: {} of {}",
-                    byte_size(end),
+                    byte_size(*sent),
                     byte_size(save.blob.bytes)
                 );
                 self.report_step(order, AgentState::Starting, progress);

@@ -15,8 +15,11 @@ use crate::{
     },
 };
 
-/// The interval between checks for changes.
+/// The interval between checks for changes, and so between the saves of a program that keeps writing.
 const TICK: Duration = Duration::from_millis(500);
+
+/// The delay from the first write after a quiet tick to its save. The rest of a transaction usually fits in, which spares a pause.
+const SETTLE: Duration = Duration::from_millis(10);
 
 /// The interval between saves as whole archives, if the spec has none.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -79,9 +82,16 @@ impl Actor {
         // The replicas of a runner often start together, and need not save together.
         let mut ticks = interval_at(Instant::now() + TICK.mul_f64(rand::random()), TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut saved = Instant::now();
+        let (mut saved, mut was_quiet) = (Instant::now(), false);
         loop {
-            let began = ticks.tick().await;
+            let began = tokio::select! {
+                tick = ticks.tick() => tick,
+                Some(()) = self.await_write(), if was_quiet => {
+                    ticks.reset();
+                    Instant::now()
+                }
+            };
+            was_quiet = self.checkpoint.saver.lock().await.unsaved_since().is_none();
             if !self
                 .is_save_due(&order, &shims, began.saturating_duration_since(saved))
                 .await
@@ -103,6 +113,14 @@ impl Actor {
                 Err(_) => sleep((began.elapsed() * 10).clamp(RETRY, MAX_LAG)).await,
             }
         }
+    }
+
+    /// Returns `None` at once if the directory is not watched.
+    async fn await_write(&self) -> Option<()> {
+        let written = self.checkpoint.saver.lock().await.written()?;
+        written.notified().await;
+        sleep(SETTLE).await;
+        Some(())
     }
 
     async fn is_save_due(&self, order: &DesiredPlacement, shims: &Shims, since_last: Duration) -> bool {

@@ -103,7 +103,8 @@ fn chunks_of(mut archive: impl Read) -> io::Result<Vec<Blob>> {
     }
 }
 
-fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {
+/// Archives a directory that no process is changing into a new file.
+pub(super) fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {
     let failed = ArchiveError::io::<io::Error>(dir);
     let file = File::options().write(true).create_new(true).mode(0o600).open(to);
     let out = BufWriter::with_capacity(256 << 10, file.map_err(&failed)?);

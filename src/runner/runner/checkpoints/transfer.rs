@@ -31,14 +31,18 @@ pub(in crate::runner) fn failed(error: impl std::error::Error + 'static) -> Call
     CallResponse::Failed(error_chain(&error))
 }
 
-pub(in crate::runner) async fn hear(stream: &mut Stream) -> Result<CallResponse, CallResponse> {
+pub(in crate::runner) async fn hear(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<CallResponse, CallResponse> {
     let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
     let answer = answer.map_err(failed)?.map_err(failed)?;
     answer.ok_or_else(|| CallResponse::Failed("the manager did not respond".into()))
 }
 
 /// The offset of the bytes that are to follow; any other answer is the last one.
-pub(in crate::runner) async fn hear_offset(stream: &mut Stream) -> Result<u64, CallResponse> {
+pub(in crate::runner) async fn hear_offset(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<u64, CallResponse> {
     match hear(stream).await? {
         CallResponse::Bytes { offset } => Ok(offset),
         last => Err(last),

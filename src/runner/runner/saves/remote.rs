@@ -3,7 +3,11 @@
 use std::{io, sync::Arc};
 
 use futures::future::BoxFuture;
-use tokio::{io::AsyncReadExt, sync::SemaphorePermit, time::timeout};
+use tokio::{
+    io::{AsyncReadExt, ReadHalf, WriteHalf, split},
+    sync::{Mutex, SemaphorePermit},
+    time::timeout,
+};
 
 use super::draft::Delta;
 use crate::{
@@ -30,7 +34,10 @@ pub(super) async fn send(
 ) -> Result<CallResponse, io::Error> {
     let _turn = services
         .saves
-        .admit(chunks.iter().map(|chunk| chunk.bytes).sum())
+        .admit(
+            &services.saves.large_saves,
+            chunks.iter().map(|chunk| chunk.bytes).sum(),
+        )
         .await;
     let mut unreadable = None;
     let sent = async {
@@ -77,7 +84,17 @@ impl<'a> RemoteSave<'a> {
         placement: PlacementId,
         save: Checkpoint,
     ) -> io::Result<(Self, Tree)> {
-        let turn = services.saves.admit(save.blob.bytes).await;
+        Self::open_for(services, placement, save, save.blob.bytes).await
+    }
+
+    /// The same for a caller that will download only `bytes` of the files.
+    pub(super) async fn open_for(
+        services: &'a RunnerServices,
+        placement: PlacementId,
+        save: Checkpoint,
+        bytes: u64,
+    ) -> io::Result<(Self, Tree)> {
+        let turn = services.saves.admit(&services.saves.large_restores, bytes).await;
         let call = RunnerCall::ReadSave {
             placement,
             version: save.version,
@@ -88,8 +105,13 @@ impl<'a> RemoteSave<'a> {
         let sizes = sizes
             .map_err(io::Error::other)?
             .ok_or(io::ErrorKind::UnexpectedEof)?;
-        let mut segments = Segments { stream, sizes };
-        let (catalog, tree) = Catalog::load(&mut segments).await?;
+        let (responses, requests) = split(stream);
+        let segments = Segments {
+            requests: requests.into(),
+            responses: responses.into(),
+            sizes,
+        };
+        let (catalog, tree) = Catalog::load(&mut &segments).await?;
         Ok((
             Self {
                 segments,
@@ -100,9 +122,9 @@ impl<'a> RemoteSave<'a> {
         ))
     }
 
-    /// Downloads one part of the save's archive.
-    pub(in crate::runner) async fn fill(&mut self, part: Arc<Template>) -> io::Result<Vec<u8>> {
-        self.catalog.fill(&mut self.segments, part).await
+    /// Downloads one part of the save's archive. Concurrent calls are pipelined.
+    pub(in crate::runner) async fn fill(&self, part: Arc<Template>) -> io::Result<Vec<u8>> {
+        self.catalog.fill(&mut &self.segments, part).await
     }
 }
 
@@ -120,27 +142,32 @@ fn refusal(response: CallResponse) -> io::Error {
 }
 
 struct Segments {
-    stream: Stream,
+    requests: Mutex<WriteHalf<Stream>>,
+    responses: Mutex<ReadHalf<Stream>>,
     sizes: Vec<u32>,
 }
 
-impl Source for Segments {
+impl Source for &Segments {
     fn sizes(&self) -> Vec<u32> {
         self.sizes.clone()
     }
 
     fn read(&mut self, request: SegmentRead) -> BoxFuture<'_, io::Result<Vec<u8>>> {
         Box::pin(async move {
+            let mut requests = self.requests.lock().await;
             let sent = timeout(
                 MOVED,
-                wire::write_frame(&mut self.stream, &request, MAX_SAVE_FRAME_BYTES),
+                wire::write_frame(&mut *requests, &request, MAX_SAVE_FRAME_BYTES),
             )
             .await?;
             sent.map_err(io::Error::other)?;
-            hear_offset(&mut self.stream).await.map_err(refusal)?;
+            // Taking the second lock before releasing the first keeps the readers in the order of their requests.
+            let mut responses = self.responses.lock().await;
+            drop(requests);
+            hear_offset(&mut *responses).await.map_err(refusal)?;
             let mut bytes = vec![0; request.ranges.iter().map(|range| range.bytes as usize).sum()];
             for part in bytes.chunks_mut(256 << 10) {
-                timeout(MOVED, self.stream.read_exact(part))
+                timeout(MOVED, responses.read_exact(part))
                     .await?
                     .map_err(io::Error::other)?;
             }

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::{
     SaveServices,
@@ -21,7 +21,8 @@ use super::{
 };
 use crate::{
     model::{
-        Blob, BlobId, CallResponse, Checkpoint, Revision, RunnerCall, digest, error_chain,
+        Blob, BlobId, CallResponse, Checkpoint, MAX_STATE_DIR_BYTES, Revision, RunnerCall, digest,
+        error_chain,
         save::{MAX_BATCHED_BYTES, SaveAge, SaveHeader, SaveLink},
         session::SAVES_VERSION,
     },
@@ -136,6 +137,11 @@ impl Saver {
     /// The time of the oldest write that is known to be in no save.
     pub(in crate::runner) fn unsaved_since(&self) -> Option<Instant> {
         self.tracked.as_ref()?.1.unsaved_since()
+    }
+
+    /// Notified at the first write after a cut.
+    pub(in crate::runner) fn written(&self) -> Option<Arc<Notify>> {
+        self.tracked.as_ref()?.1.scanner.watch.written()
     }
 
     /// See [`Tracker::note`].
@@ -254,7 +260,11 @@ impl Actor {
         epoch: Revision,
     ) -> Result<(), SaveError> {
         let uplink = &self.context.facilities.uplink;
-        let response = if uplink.protocol() < SAVES_VERSION {
+        // After an incremental save the directory is opened in any case, so that going back is reported.
+        let wants_archive = self.context.facilities.save_archives;
+        let is_archived = wants_archive && self.checkpoint.latest().is_none_or(|latest| !latest.incremental);
+        let fits_archive = |latest: Checkpoint| latest.blob.bytes <= MAX_STATE_DIR_BYTES;
+        let response = if uplink.protocol() < SAVES_VERSION || is_archived {
             CallResponse::NeedsArchive
         } else {
             let call = RunnerCall::OpenDirectory {
@@ -266,12 +276,14 @@ impl Actor {
             hear(&mut stream).await?
         };
         match response {
-            CallResponse::Opened { latest, takes_delta } => {
+            CallResponse::Opened { latest, takes_delta }
+                if !(wants_archive && latest.is_none_or(fits_archive)) =>
+            {
                 self.checkpoint.set_latest(latest);
                 saver.rebase(latest, takes_delta);
                 (saver.needs_archive, saver.restore) = (false, None);
             }
-            CallResponse::NeedsArchive => {
+            CallResponse::Opened { .. } | CallResponse::NeedsArchive => {
                 *saver = Saver {
                     needs_archive: true,
                     ..Saver::default()
@@ -299,12 +311,21 @@ impl Actor {
         {
             saver = self.track(saver, attempt.parent.clone()).await?;
         }
-        let (turn, copy) = (
-            self.context.facilities.saves.cuts.acquire().await,
-            attempt.clone(),
-        );
+        let services = &self.context.facilities.saves;
+        let mut turn = match attempt.shims {
+            Some(_) => services.turns.acquire().await.ok(),
+            // The save after an exit has a deadline, and no later writes to wait for.
+            None => None,
+        };
+        let (reading, copy) = (services.cuts.acquire().await, attempt.clone());
         let (cut, saver) = with_lock(saver, move |saver| saver.prepare(&copy)).await;
-        drop(turn);
+        drop(reading);
+        turn.take_if(|_| {
+            saver
+                .pending
+                .as_ref()
+                .is_some_and(|pending| pending.batched.is_none())
+        });
         let (cut, is_last) = (cut.map_err(SaveError::permanent)?, attempt.shims.is_none());
         let lock = OwnedMutexGuard::mutex(&saver).clone();
         let sent = self.send_pending(saver, attempt.clone(), is_last).await.map(drop);
@@ -319,7 +340,7 @@ impl Actor {
     async fn track(&self, mut saver: Locked, parent: PathBuf) -> Result<Locked, SaveError> {
         let (services, mut tree) = (self.context.facilities.clone(), Tree::default());
         if let (Some(latest), true) = saver.base {
-            match RemoteSave::open(&services, self.id, latest).await {
+            match RemoteSave::open_for(&services, self.id, latest, 0).await {
                 Ok((_, saved)) => tree = saved,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => saver.base.1 = false,
                 Err(error) => {
@@ -381,7 +402,9 @@ impl Actor {
             }
             Ok(CallResponse::Opened { .. } | CallResponse::NeedsArchive) => {
                 (saver.opened, saver.tracked, saver.pending) = (None, None, None);
-                Err(SaveError::temporary("the latest checkpoint has changed".into()))
+                Err(SaveError::temporary(
+                    "the latest checkpoint has changed, or is damaged".into(),
+                ))
             }
             // The user may make room by deleting some of the files in this delta.
             Ok(CallResponse::Quota(why)) => {

@@ -127,3 +127,42 @@ fn runs_a_program(proc: &Path) -> bool {
     let line = fs::read(proc.join("cmdline")).unwrap_or_default();
     !line.is_empty() && line.split(|byte| *byte == 0).nth(1) != Some(exec::SUBCOMMAND.as_bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::Read,
+        process::{Command, Stdio},
+    };
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_silent_if_its_writer_has_a_ring() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        let setup = format!(
+            "ctypes.CDLL(None).syscall({}, 1, ctypes.byref(ctypes.c_ulong()))",
+            nix::libc::SYS_io_setup
+        );
+        let silent = ["pass", &setup].map(|step| {
+            let script = format!(
+                "import ctypes, sys; file = open('data', 'w'); {step}; print(flush=True); sys.stdin.read()"
+            );
+            let mut command = Command::new("sh");
+            command
+                .args(["-c", "python3 -c \"$0\"; true", &script])
+                .current_dir(&root);
+            let mut shim = command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
+            shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let usage = Usage::find(&root, vec![shim.id().cast_signed()]);
+            shim.wait().unwrap();
+            usage.silent.len()
+        });
+        assert_eq!(silent, [0, 1]);
+    }
+}

@@ -20,6 +20,7 @@ use std::{
 
 use nix::poll::{PollFd, PollFlags, poll};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use tokio::sync::Notify;
 
 use super::scan::Check;
 
@@ -51,11 +52,13 @@ struct Events {
     has_overflowed: bool,
     /// When the first and the last of them were read.
     times: Option<(Instant, Instant)>,
+    written: Arc<Notify>,
 }
 
 impl Events {
     /// `None` stands for events that were lost.
     fn add(&mut self, event: Option<((i32, OsString), Check)>, now: Instant) {
+        self.written.notify_one();
         self.times = Some((self.times.map_or(now, |(first, _)| first), now));
         match event.filter(|_| self.names.len() < MAX_NAMES) {
             Some((name, check)) => check.raise(self.names.entry(name).or_insert(check)),
@@ -212,6 +215,11 @@ impl Subscription {
     /// The times of the first and the last event that have not been taken.
     pub(super) fn pending(&self) -> Option<(Instant, Instant)> {
         self.watcher.lock().events.get(&self.id)?.times
+    }
+
+    /// Notified as soon as there is an event that has not been taken. It is valid until the next [`Self::take`].
+    pub(super) fn written(&self) -> Option<Arc<Notify>> {
+        Some(self.watcher.lock().events.get(&self.id)?.written.clone())
     }
 
     /// Returns the paths that were changed by all system calls that have returned, and the time of the first change.
