@@ -1,6 +1,7 @@
 //! What this machine lets us do: which network managers get, and what faults need that is not here.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result};
@@ -28,6 +29,8 @@ pub struct Machine {
     pub network: NetworkKind,
     /// What managers bring into containers, if their own program is not static.
     pub static_binary: Option<PathBuf>,
+    /// Whether the managers' own program is static.
+    is_static: bool,
     /// Why it is not namespaces.
     why: Option<String>,
     disks: OnceLock<Option<String>>,
@@ -64,11 +67,20 @@ impl Machine {
         Ok(Self {
             network,
             static_binary: static_binary.transpose()?,
+            is_static: cfg!(target_feature = "crt-static"),
             why,
             disks: OnceLock::new(),
             volumes: OnceLock::new(),
             engines: OnceLock::new(),
         })
+    }
+
+    /// For managers with another binary than the one that was built with this program.
+    pub(crate) fn with_binary(mut self, binary: Option<&Path>) -> Self {
+        if let Some(libraries) = binary.and_then(|path| Command::new("ldd").arg(path).output().ok()) {
+            self.is_static = !String::from_utf8_lossy(&libraries.stdout).contains("libc.so");
+        }
+        self
     }
 
     /// The network in a line.
@@ -96,8 +108,7 @@ impl Machine {
         {
             return Some(why.clone());
         }
-        // Managers are built as this program is.
-        if tools.adoption && self.static_binary.is_none() && !cfg!(target_feature = "crt-static") {
+        if tools.adoption && self.static_binary.is_none() && !self.is_static {
             let why = "only static programs are brought into containers: `make static` builds one, and `--static-binary` names it";
             return Some(why.to_owned());
         }
@@ -113,6 +124,11 @@ impl Machine {
         {
             return Some(why.clone());
         }
+        if tools.clocks && self.is_static {
+            return Some(
+                "libfaketime has no effect on static programs; name another with `--binary`".to_owned(),
+            );
+        }
         let clocks = tools.clocks.then(Clock::library)?;
         clocks.err().map(|why| format!("{why:#}"))
     }
@@ -121,6 +137,22 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_managers_binary_decides_whether_they_are_static() {
+        let machine = Machine::find(Choice::Loopback, None).await.unwrap();
+        let adoption = Tools {
+            adoption: true,
+            ..Tools::default()
+        };
+        assert!(
+            machine
+                .with_binary(Some(Path::new("/bin/sh")))
+                .lacks(adoption)
+                .unwrap()
+                .contains("--static-binary")
+        );
+    }
 
     #[tokio::test]
     async fn a_loopback_has_no_packets_and_says_why_it_is_one() {

@@ -169,7 +169,7 @@ const SERVICE_SETS: [(&str, &[&str], bool); 8] = [
 const FILE_SETS: [(&str, &[&str], bool); 5] = [
     (
         "files, machines die and reboot",
-        &["host-death", "host-reboot-in-place"],
+        &["host-death", "host-reboot"],
         true,
     ),
     ("files, reboots", &["host-reboot", "host-blackout"], false),
@@ -185,9 +185,6 @@ const FILE_SETS: [(&str, &[&str], bool); 5] = [
         false,
     ),
 ];
-
-/// The faults under which `files` does not run: two destroy saves on purpose, and an engine's containers have no Python.
-const NOT_FOR_FILES: [&str; 5] = [RESTORE, BLOB_ALL, "engine", "container", "adoption"];
 
 /// One run of the matrix.
 struct Set {
@@ -224,9 +221,9 @@ fn sets() -> Vec<Set> {
             });
         }
     }
-    let is_excluded = |fault: &&str| NOT_FOR_FILES.iter().any(|name| fault.starts_with(name));
-    let shared = bank.iter().filter(|set| !set.faults.iter().any(is_excluded));
-    let shared = shared.map(|set| (format!("{FILES}, {}", set.faults.join("+")), set.faults, false));
+    let shared = bank
+        .iter()
+        .map(|set| (format!("{FILES}, {}", set.faults.join("+")), set.faults, false));
     let own = FILE_SETS.map(|(name, faults, is_quick)| (name.to_owned(), faults, is_quick));
     sets.extend(own.into_iter().chain(shared).map(|(name, faults, is_quick)| Set {
         name,

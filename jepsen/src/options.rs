@@ -206,11 +206,15 @@ pub fn act(options: &Options) -> Result<bool> {
 async fn dispatch(verb: &Verb) -> Result<bool> {
     match verb {
         Verb::Run(options) => {
-            let machine = Machine::find(options.network, options.static_binary.as_deref()).await?;
+            let machine = Machine::find(options.network, options.static_binary.as_deref())
+                .await?
+                .with_binary(options.binary.as_deref());
             Ok(run::run(options, &machine).await?.passed)
         }
         Verb::Matrix(options) => {
-            let machine = Machine::find(options.network, options.static_binary.as_deref()).await?;
+            let machine = Machine::find(options.network, options.static_binary.as_deref())
+                .await?
+                .with_binary(options.binary.as_deref());
             matrix::matrix(options, &machine).await
         }
         Verb::List => {

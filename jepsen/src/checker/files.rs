@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Findings, Validity, Verdict};
 use crate::history::{Call, History, Window, calls, windows};
-use crate::nemesis::{REBOOT_IN_PLACE, SAVE_SEEN};
+use crate::nemesis::{REBOOT_IN_PLACE, RESTORE, SAVE_SEEN};
 
 const MILLISECOND: u64 = 1_000_000;
 
@@ -239,7 +239,12 @@ impl Checker {
             format!("{} lost {} acknowledged rows", audit.key(), lost.len()),
             [oldest, audit],
         );
-        if has_stayed {
+        // A restore of the cluster asks for the files of its backup, which is taken when the fault begins.
+        let is_restored = self
+            .faults
+            .iter()
+            .any(|one| one.fault == RESTORE && one.from < ended(audit) && oldest.invoke.time < one.to);
+        if has_stayed && !is_restored {
             self.in_place
                 .wrong(format!("{loss}, although it ran nowhere else"), &calls);
         }

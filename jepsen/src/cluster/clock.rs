@@ -38,12 +38,8 @@ impl Clock {
     /// The library, which clocks need.
     ///
     /// # Errors
-    /// It is not installed, or managers, which are built as this program is, can't be started with it.
+    /// It is not installed.
     pub fn library() -> Result<&'static str> {
-        ensure!(
-            !cfg!(target_feature = "crt-static"),
-            "libfaketime has no effect on static programs"
-        );
         LIBRARIES
             .into_iter()
             .find(|path| Path::new(path).exists())

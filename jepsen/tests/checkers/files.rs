@@ -23,8 +23,8 @@ const RUN: &str = r#"
     90 ok audit {"process":"p2","directory":"b","rows":[1,2],INTACT}
     100 ok add {"row":5,"after":2}
     110 info add {"row":6,"after":5}
-    111 nemesis start-host-reboot-in-place {}
-    112 nemesis stop-host-reboot-in-place {}
+    111 nemesis start-host-reboot {}
+    112 nemesis stop-host-reboot {}
     120 ok status {"container":"b","went_back":{"at":75000,"saved_at":50000}}
     130 ok audit {"process":"p3","directory":"b","rows":[1,2,5,6],INTACT}
     140 ok move null
@@ -150,4 +150,14 @@ fn the_final_move_must_happen_and_lose_nothing() {
         &with(r#""c","rows":[1,2,5,6]"#, r#""c","rows":[1,2]"#)[MOVED],
         "in a move",
     );
+}
+
+#[test]
+fn a_restore_of_the_cluster_may_lose_rows_in_place_but_must_report_them() {
+    let lost = ("[1,2,5,6]", "[1,2]");
+    let verdicts = check(&[lost, ("host-reboot", "restore")], "");
+    holds(&verdicts[IN_PLACE]);
+    breaks(&verdicts[REPORTED], "no new report");
+    let earlier = "5 nemesis start-restore {}\n6 nemesis stop-restore {}";
+    breaks(&check(&[lost], earlier)[IN_PLACE], "ran nowhere else");
 }

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use futures::future::try_join_all;
-use quorate::client::Condition;
+use futures::future::{join_all, try_join_all};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -15,6 +14,7 @@ use crate::nemesis::outage::effect;
 use crate::nemesis::partition::between;
 use crate::nemesis::target::numbers;
 use crate::nemesis::{Effect, NemesisContext, kill};
+use crate::workload::SQLITE_AGENTS;
 
 /// Waits until the agent is placed.
 async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
@@ -48,46 +48,31 @@ pub(super) async fn die(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
     })
 }
 
-pub(super) async fn reboot(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
-    let host = host_of(ctx, agent).await;
-    let dropped = host.cut_power().await?;
-    host.start().await?;
-    Ok(effect(dropped, json!({"runner": host.name, "dropped": dropped})))
+/// The machine of each agent.
+async fn placements(ctx: &NemesisContext) -> Vec<String> {
+    join_all(SQLITE_AGENTS.map(|agent| async move { host_of(ctx, agent).await.name.clone() })).await
 }
 
-/// A rebooted runner is admitted only after its old process is fenced. By then, its replicas would have moved to another machine.
-pub(super) async fn reboot_in_place(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
-    let (cluster, host) = (&ctx.cluster, host_of(ctx, agent).await);
-    let mut others = cluster.runners.clone();
-    others.retain(|one| one.node != host.node);
-    let request = serde_json::from_value(json!({"reason": "a reboot in place"}))?;
-    for other in &others {
-        while cluster
-            .client
-            .cordon_container(&other.name, &request, Condition::Any)
-            .await
-            .is_err()
-        {
-            sleep(POLL).await;
-        }
-    }
-    let effect = reboot(ctx, agent).await;
-    cluster.streaks.await_success(&[agent], LONGEST).await;
-    for other in &others {
-        while cluster
-            .client
-            .uncordon_container(&other.name, Condition::Any)
-            .await
-            .is_err()
-        {
-            sleep(POLL).await;
-        }
-    }
-    effect
+/// Waits until the agents serve again. Returns a violation if any has left its machine, and with it the writes since its last save.
+async fn check_stayed(ctx: &NemesisContext, before: Vec<String>) -> Option<String> {
+    ctx.cluster.streaks.await_success(&SQLITE_AGENTS, LONGEST).await;
+    let after = placements(ctx).await;
+    (after != before).then(|| format!("a reboot moved the agents from {before:?} to {after:?}"))
+}
+
+pub(super) async fn reboot(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let (before, host) = (placements(ctx).await, host_of(ctx, agent).await);
+    let dropped = host.cut_power().await?;
+    host.start().await?;
+    Ok(Effect {
+        violation: check_stayed(ctx, before).await,
+        ..effect(dropped, json!({"runner": host.name, "dropped": dropped}))
+    })
 }
 
 pub(super) async fn black_out(ctx: &NemesisContext) -> Result<Effect> {
     let (managers, hosts) = (ctx.running().await?, &ctx.cluster.runners);
+    let before = placements(ctx).await;
     let (dead, dropped) = tokio::try_join!(
         try_join_all(managers.iter().map(|node| node.kill())),
         try_join_all(hosts.iter().map(|host| host.cut_power())),
@@ -96,6 +81,7 @@ pub(super) async fn black_out(ctx: &NemesisContext) -> Result<Effect> {
     try_join_all(managers.iter().map(|node| node.start())).await?;
     Ok(Effect {
         leader_due: true,
+        violation: check_stayed(ctx, before).await,
         ..effect(
             !dropped.contains(&false),
             json!({"dead": dead, "dropped": dropped}),

@@ -21,7 +21,7 @@ use crate::workload::SQLITE_AGENTS;
 pub const SAVE_SEEN: &str = "save-seen";
 
 /// The fault after which a replica must start from the disk of its own machine.
-pub const REBOOT_IN_PLACE: &str = "host-reboot-in-place";
+pub const REBOOT_IN_PLACE: &str = "host-reboot";
 
 const POLL: Duration = Duration::from_millis(300);
 
@@ -32,7 +32,6 @@ const LONGEST: Duration = Duration::from_secs(90);
 pub enum FilesFault {
     Death,
     Reboot,
-    RebootInPlace,
     Blackout,
     DiskFull,
     QuotaFull,
@@ -40,10 +39,9 @@ pub enum FilesFault {
 }
 
 impl FilesFault {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 6] = [
         Self::Death,
         Self::Reboot,
-        Self::RebootInPlace,
         Self::Blackout,
         Self::DiskFull,
         Self::QuotaFull,
@@ -72,8 +70,7 @@ impl Fault for FilesFault {
     fn name(&self) -> &'static str {
         match self {
             Self::Death => "host-death",
-            Self::Reboot => "host-reboot",
-            Self::RebootInPlace => REBOOT_IN_PLACE,
+            Self::Reboot => REBOOT_IN_PLACE,
             Self::Blackout => "host-blackout",
             Self::DiskFull => "host-disk-full",
             Self::QuotaFull => "quota-full",
@@ -85,7 +82,6 @@ impl Fault for FilesFault {
         match self {
             Self::Death => "a machine loses power, and stays down until its agent serves elsewhere",
             Self::Reboot => "a machine loses power and everything that was not synced, and boots at once",
-            Self::RebootInPlace => "the same while the other machines are cordoned",
             Self::Blackout => "all machines reboot after a power cut, while all managers are killed",
             Self::DiskFull => "a machine's disk fills up, and has room again later",
             Self::QuotaFull => "other checkpoints use up `blobs.quota` until saves fail",
@@ -113,7 +109,6 @@ impl Fault for FilesFault {
         match self {
             Self::Death => host::die(ctx, agent).await,
             Self::Reboot => host::reboot(ctx, agent).await,
-            Self::RebootInPlace => host::reboot_in_place(ctx, agent).await,
             Self::Blackout => host::black_out(ctx).await,
             Self::DiskFull => host::fill_disk(ctx, agent).await,
             Self::QuotaFull | Self::QuotaDeath => quota::exhaust(ctx, agent, *self == Self::QuotaDeath).await,

@@ -48,6 +48,8 @@ fn spec(agent: &str, program: &Path) -> Result<AgentSpec, serde_json::Error> {
     serde_json::from_value(json!({
         "name": agent, "command": "sh", "args": ["-c", script, program, agent.trim_start_matches("sqlite-")],
         "expose": {"protocol": "http"}, "checkpoint": {"directory": true},
+        // This excludes an engine's containers. Runners do not report a Python that is in somebody's home.
+        "constraints": "interpreter/bash",
     }))
 }
 
