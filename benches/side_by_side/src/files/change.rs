@@ -48,11 +48,13 @@ async fn measure(
     stage
         .deploy(AGENT, &script, json!({"checkpoint": {"directory": true}}))
         .await?;
-    let data = data::fill(&stage, mib, file_mib).await?;
+    let (data, took) = data::fill(&stage, mib, file_mib).await?;
+    let first = |what| Figure::new(format!("a new {name} of {mib} MiB: {what}"), "s", None);
+    let mut figures = vec![first("first save").with(took.as_secs_f64())];
     let has_restic = has_peer(&run.options.restic).await;
     if has_restic {
         output_of(restic(run, &stage).arg("init")).await?;
-        back_up(run, &stage, &data).await?;
+        figures.push(first("first restic backup").with(back_up(run, &stage, &data).await?.0));
     }
     let figure = |what: &str, unit, goal: Option<f64>| {
         Figure::new(
@@ -88,7 +90,7 @@ async fn measure(
         }
         Ok(figures)
     };
-    let figures = run.rounds(round).await?;
+    figures.extend(run.rounds(round).await?);
     stage.end().await?;
     Ok(figures)
 }
@@ -96,6 +98,8 @@ async fn measure(
 /// Overwrites 1 MiB of a file, and returns the seconds until that is saved.
 async fn overwrite(stage: &Stage, path: &Path, offset_mib: u64) -> Result<f64> {
     let (mut observer, block) = (Observer::new(stage)?, data::random_mib());
+    // The usual interval would be a large part of the result.
+    observer.interval = Duration::from_millis(2);
     let began = SystemTime::now();
     File::options()
         .write(true)

@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io::Write,
     path::{Path, PathBuf},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Result, ensure};
@@ -30,8 +31,9 @@ pub async fn directory(stage: &Stage) -> Result<PathBuf> {
     Ok(Path::new(&stage.line_in("directory").await?).join("data"))
 }
 
-/// Gives the agent `mib` of files, named `0`, `1` and so on, and waits until they are saved. Returns their directory.
-pub async fn fill(stage: &Stage, mib: u64, file_mib: u64) -> Result<PathBuf> {
+/// Gives the agent `mib` of files, named `0`, `1` and so on, and waits until they are saved. Returns their directory and the
+/// duration of the save.
+pub async fn fill(stage: &Stage, mib: u64, file_mib: u64) -> Result<(PathBuf, Duration)> {
     // The runner cannot pause this process for a cut, so the files arrive in one rename.
     let (prepared, data) = (stage.dir.join("prepared"), directory(stage).await?);
     fs::create_dir(&prepared)?;
@@ -45,6 +47,7 @@ pub async fn fill(stage: &Stage, mib: u64, file_mib: u64) -> Result<PathBuf> {
         tokio::task::yield_now().await;
     }
     fs::rename(prepared, &data)?;
+    let began = Instant::now();
     until_within(PATIENCE, "the first save", async || {
         let saves = stage
             .api
@@ -55,5 +58,5 @@ pub async fn fill(stage: &Stage, mib: u64, file_mib: u64) -> Result<PathBuf> {
         Ok(())
     })
     .await?;
-    Ok(data)
+    Ok((data, began.elapsed()))
 }

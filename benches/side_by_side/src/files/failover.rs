@@ -48,7 +48,7 @@ async fn seconds(run: &Run<'_>, round: u32, mib: u64) -> Result<f64> {
         .await?;
     let written = match mib {
         0 => None,
-        _ => Some(checksums(&data::fill(&stage, mib, FILE_MIB).await?).await?),
+        _ => Some(checksums(&data::fill(&stage, mib, FILE_MIB).await?.0).await?),
     };
     stage.add_runner().await?;
     let gateways = Gateways::of(&stage.cluster.target).await?;

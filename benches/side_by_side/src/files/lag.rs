@@ -38,6 +38,8 @@ pub struct Save {
 pub struct Observer<'a> {
     stage: &'a Stage,
     leader: Client,
+    /// The pause before each check.
+    pub interval: Duration,
     /// By replica, oldest first.
     saves: BTreeMap<u32, Vec<Save>>,
 }
@@ -47,6 +49,7 @@ impl<'a> Observer<'a> {
         Ok(Self {
             stage,
             leader: stage.cluster.target.api(stage.leader)?,
+            interval: POLL,
             saves: BTreeMap::new(),
         })
     }
@@ -56,7 +59,7 @@ impl<'a> Observer<'a> {
     }
 
     async fn poll(&mut self) -> Result<()> {
-        sleep(POLL).await;
+        sleep(self.interval).await;
         // A linearizable read would load the other managers too.
         let page = Page {
             consistency: Some("stale".into()),
