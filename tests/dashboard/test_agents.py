@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+from pathlib import Path
 from typing import Any
 
 from actions import ActionTest, choose, row
@@ -223,6 +224,17 @@ class Agents(ActionTest):
         self.assertEqual(self.client.api("GET", "agents/saved/checkpoints")["items"], [])
         expect(page.get_by_text("No checkpoints yet")).to_be_visible()
         self.assert_command_parses(page.locator(".empty .command code").inner_text())
+
+    def test_a_replica_that_went_back_names_its_save(self) -> None:
+        self.cluster.deploy("diary", checkpoint={"directory": True})
+        self.addCleanup(self.client.api, "DELETE", "agents/diary")
+        until("the first save", lambda: self.client.api("GET", "agents/diary/checkpoints")["items"])
+        page = self.open("/agents/diary", role="operator")
+        directory = self.cluster.cli("agent", "exec", "diary", "--", "printenv", "QUORATE_STATE_DIR").strip()
+        # Without its marker, the runner neither saves nor reuses the directory.
+        Path(directory).with_suffix(".json").unlink()
+        self.cluster.cli("agent", "restart", "diary")
+        expect(page.locator(".notice").get_by_text("replica 1 went back to its save of")).to_be_visible()
 
     def test_deploy_validates_and_predicts_before_it_changes_anything(self) -> None:
         self.expect_status(400, 409, 422)

@@ -116,6 +116,7 @@ class Version4:
     def _require_old_runners_avoided(self, name: str) -> None:
         reason = "older than 0.4" if self._has_archives else "older than 0.2"
         self._pause(name)
+        epoch = self._cluster.get(f"agents/{name}")["replicas"][0]["epoch"]
         self._resume_on(name, OLD_RUNNERS[0])
 
         def waits() -> bool:
@@ -124,11 +125,14 @@ class Version4:
             return True
 
         until(f"agent {name} waits for a newer runner", waits)
+        require(self._cluster.get(f"agents/{name}")["replicas"][0]["epoch"] == epoch, f"agent {name} was placed on an old runner")
 
     def _use_archives(self) -> None:
         # Its process has been running since before the cluster was finalized.
         until("agent converted has an incremental save", lambda: self._is_incremental("converted"))
         self._save("converted", "converted-after")
+        self._pause("converted")
+        self._restore_on("converted", RUNNERS[1])
         self._restore_on("archived", RUNNERS[1])
         self._save("remaining", "remaining-after")
         self._pause("remaining")
