@@ -220,11 +220,14 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, (std::time::SystemTime, u32)> {
         if path.is_dir() {
             all.extend(contents(&path));
         }
-        let modified = path.metadata().unwrap().modified().unwrap();
-        let checksum = crc32fast::hash(&fs::read(&path).unwrap_or_default());
-        all.insert(path, (modified, checksum));
+        all.insert(path.clone(), fingerprint(&path));
     }
     all
+}
+
+fn fingerprint(path: &Path) -> (std::time::SystemTime, u32) {
+    let modified = path.metadata().unwrap().modified().unwrap();
+    (modified, crc32fast::hash(&fs::read(path).unwrap_or_default()))
 }
 
 /// Arguments of a manager that listens on ports of its own.
@@ -456,6 +459,5 @@ async fn the_converted_cluster_serves_old_tokens_and_runners() {
         "{}",
         runner.log()
     );
-    let files = contents(&old.path("late-runner/agents"));
-    assert!(old_files.iter().all(|(path, old)| files.get(path) == Some(old)));
+    assert!(old_files.iter().all(|(path, old)| fingerprint(path) == *old));
 }

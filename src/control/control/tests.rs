@@ -27,7 +27,8 @@ fn batches(alone: &SingleNode) -> Vec<usize> {
     alone.proposed().iter().filter_map(of).collect()
 }
 
-#[tokio::test]
+/// The clock is paused, because these containers send no heartbeats and would be lost on a slow machine.
+#[tokio::test(start_paused = true)]
 async fn agents_are_placed_while_leading_and_only_then() {
     let alone = SingleNode::new();
     for n in 1..=3 {
