@@ -68,9 +68,27 @@ pub(crate) struct Services {
     all: Vec<Service>,
     /// The names of the files, for messages.
     sources: String,
+    /// The names of all services in the files, including those of other profiles.
+    declared: Vec<String>,
+    /// The project's directory, unless its file is standard input.
+    pub directory: Option<PathBuf>,
 }
 
 impl Services {
+    pub(crate) fn project(&self) -> Option<&str> {
+        self.all.first()?.spec.labels.get(PROJECT_LABEL)
+    }
+
+    /// Whether an agent is that of a service in the files, whatever its profile.
+    pub(crate) fn declares(&self, agent: &str) -> bool {
+        let project = self.project().unwrap_or_default();
+        self.names().any(|name| name.as_str() == agent)
+            || self
+                .declared
+                .iter()
+                .any(|service| format!("{project}-{service}").eq_ignore_ascii_case(agent))
+    }
+
     pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
         self.all.iter().map(|service| &service.spec.name)
     }
@@ -97,6 +115,12 @@ impl ComposeOptions {
         variables: &mut Variables,
     ) -> Result<Services, CliError> {
         let sources = Vec::from_iter(files.iter().map(|(path, _)| input::called(path))).join(" with ");
+        let maps = files
+            .iter()
+            .filter_map(|(_, document)| document["services"].as_object());
+        let declared = maps.flat_map(|services| services.keys().cloned()).collect();
+        let first = files.first().filter(|(path, _)| path.as_os_str() != "-");
+        let directory = first.map(|(path, _)| directory(path).to_owned());
         let mut report = Report::default();
         let translated = self.translate(files, variables, &mut report)?;
         std::mem::take(&mut report).conclude(&sources, self.ignore_unsupported)?;
@@ -117,7 +141,12 @@ impl ComposeOptions {
         }
         relations::resolve(&mut all, &mut report);
         report.conclude(&sources, self.ignore_unsupported)?;
-        Ok(Services { all, sources })
+        Ok(Services {
+            all,
+            sources,
+            declared,
+            directory,
+        })
     }
 
     /// Fits the services to the cluster, and builds their images. With a `store`, the images and files are also sent.
@@ -127,7 +156,7 @@ impl ComposeOptions {
         services: Services,
         store: Option<&impl BundleStore>,
     ) -> Result<Prepared, CliError> {
-        let (Services { mut all, sources }, mut report) = (services, Report::default());
+        let (Services { mut all, sources, .. }, mut report) = (services, Report::default());
         for service in &mut all {
             policy::fit(cluster, service, self.publish, &mut report);
         }

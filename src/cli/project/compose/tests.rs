@@ -229,3 +229,14 @@ fn the_project_and_its_profiles_select_the_agents() {
     assert_eq!(names(&args), ["test-a", "test-b"]);
     assert!(project(&["services: {a: {image: x}, b: {image: x, scale: 0}}"]).is_err());
 }
+
+#[test]
+fn a_service_of_another_profile_is_still_declared() {
+    let text = "services: {web: {image: a}, Debug: {image: a, profiles: [dev]}}";
+    let files = files(Path::new("/shop"), &[text]);
+    let services = ComposeOptions::default()
+        .services(files, &mut variables())
+        .unwrap();
+    let declared = ["shop-web", "shop-debug", "shop-old"].map(|name| services.declares(name));
+    assert_eq!(declared, [true, true, false]);
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
+use super::source;
 use crate::{
     cli::CliError,
     client::{Client, ClientError},
@@ -53,9 +54,18 @@ impl ComposeArgs {
             return Ok(Prepared::default());
         }
         let cluster = read_cluster(client, &services).await?;
-        self.options()
+        let own = source::of(&services).await;
+        source::report_undeclared(client, &services, own.as_deref()).await;
+        let mut prepared = self
+            .options()
             .prepare(&cluster, services, uploads.then_some(client))
-            .await
+            .await?;
+        if let Some(own) = &own {
+            for (spec, ..) in &mut prepared.agents {
+                source::label(spec, own);
+            }
+        }
+        Ok(prepared)
     }
 }
 
