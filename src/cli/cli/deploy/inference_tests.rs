@@ -375,3 +375,64 @@ fn a_release_script_fails_with_any_of_its_lines() {
         }
     }
 }
+
+const CHAINLIT: &str = "import chainlit as cl\n@cl.on_message\nasync def reply(message): ...\n";
+const ADK: &str = "from google.adk.agents import Agent\nroot_agent = Agent(name='a')\n";
+const GRAPH: &str = "from langgraph.graph import StateGraph\nb = StateGraph(dict)\ngraph = b.compile()\n";
+
+#[test]
+fn agent_frameworks_start_with_their_own_servers() {
+    let cases: &[(Files<'_>, &str)] = &[
+        (&[("app.py", CHAINLIT)], "SERVE chainlit app.py"),
+        (
+            &[("chat.py", CHAINLIT), ("agent.py", GRAPH)],
+            "SERVE chainlit chat.py",
+        ),
+        (
+            &[("agent.py", ADK), ("__init__.py", "")],
+            "SERVE adk-agent shop/agent.py",
+        ),
+        (&[("a/agent.py", ADK), ("a/b/agent.py", ADK)], "SERVE adk ."),
+        (&[("agents/a/agent.py", ADK)], "SERVE adk agents"),
+        (&[("a/agent.py", ADK), ("main.py", "work()")], "python3 main.py"),
+        (&[("a/agent.py", ADK), ("main.py", FLASK)], "SERVE wsgi main:app"),
+        (
+            &[("agent.py", GRAPH), ("langgraph.json", "{}")],
+            "SERVE langgraph langgraph.json",
+        ),
+    ];
+    for (files, expected) in cases {
+        assert_eq!(
+            line(&specs_of(files, "shop --expose http").unwrap()[0]),
+            *expected
+        );
+    }
+    let draft = plan_of(&[("app.py", CHAINLIT)], "shop")
+        .unwrap()
+        .agents
+        .remove(0)
+        .0;
+    assert_eq!(line(&draft.earlier.unwrap().spec), "python3 app.py");
+}
+
+#[test]
+fn a_file_that_only_defines_an_agent_is_not_a_script() {
+    for (rest, is_script) in [
+        ("", false),
+        ("answer = graph.invoke({})", true),
+        ("while True:\n    work()", true),
+        ("if __name__ == '__main__':\n    work()", true),
+    ] {
+        let code = format!("{GRAPH}{rest}");
+        let draft = plan_of(&[("agent.py", &code)], "shop")
+            .unwrap()
+            .agents
+            .remove(0)
+            .0;
+        assert_eq!(
+            draft.commands.unwrap().main.obstacle.is_none(),
+            is_script,
+            "{rest}"
+        );
+    }
+}

@@ -82,6 +82,7 @@ pub(in crate::cli) fn run(asked: InitArgs, output: &Output) -> Result<(), CliErr
     };
     let name = asked.name.map_or_else(|| sources.name(), Ok)?;
     let program = commands::find(&sources, &Wishes::default()).ok().flatten();
+    let program = program.filter(|all| all.main.obstacle.is_none());
     let next = if program.is_some() {
         ""
     } else {

@@ -13,10 +13,10 @@ use crate::{
 const ENTRY_MODULES: &str = "main.py app.py api.py server.py asgi.py wsgi.py application.py index.py run.py __init__.py \
     __main__.py streamlit_app.py";
 
-const OTHER_DIRECTORIES: [&str; 6] = ["tests", "test", "examples", "docs", "scripts", "pages"];
+pub(super) const OTHER_DIRECTORIES: [&str; 6] = ["tests", "test", "examples", "docs", "scripts", "pages"];
 
 /// The most files that are read.
-const MAX_CANDIDATES: usize = 500;
+pub(super) const MAX_CANDIDATES: usize = 500;
 
 const HTTP_TRANSPORTS: [&str; 4] = ["streamable-http", "streamable_http", "\"http\"", "'http'"];
 
@@ -25,7 +25,7 @@ pub(super) fn web(kind: &str, args: &[&str]) -> Command {
     Command::launched(kind, args).serving(ExposeProtocol::Http, Listens::OnOption)
 }
 
-fn imports(code: &str, package: &str) -> bool {
+pub(super) fn imports(code: &str, package: &str) -> bool {
     code.lines().any(|line| {
         let mut words = line.split([' ', '.', ',']).filter(|word| !word.is_empty());
         matches!(words.next(), Some("import" | "from")) && words.next() == Some(package)

@@ -3,6 +3,7 @@
 //! Python's web applications are started by `serve.py`, which travels in the code bundle. It selects a server among the installed
 //! ones, and applies the gateway's path prefix.
 
+mod agent_servers;
 mod frameworks;
 mod node;
 pub(crate) mod platforms;
@@ -43,6 +44,8 @@ pub(crate) struct Command {
     pub needs_affinity: bool,
     /// The interpreter that its container needs.
     pub interpreter: Option<&'static str>,
+    /// Why it cannot work, and the next step. Only an agent that already has this command may keep it.
+    pub obstacle: Option<(String, &'static str)>,
 }
 
 /// All that a project runs.
@@ -166,7 +169,21 @@ fn without_procfile(sources: &Sources<'_>, wishes: &Wishes<'_>) -> Result<Option
     {
         return Ok(Some(command));
     }
-    match sources.find_program() {
+    let program = sources.find_program();
+    let script = match &program {
+        Ok(Some(Program::Command(words))) if words[0] == "python3" => words.get(1).cloned(),
+        _ => None,
+    };
+    // These servers replace only a script, which is a command that an existing agent keeps.
+    let is_open = script.is_some() || framework.is_ok() && !matches!(program, Ok(Some(_)));
+    let may_serve = !wishes.is_job && !serves_itself;
+    if is_open
+        && may_serve
+        && let Some(command) = agent_servers::find(sources, script.as_deref())
+    {
+        return Ok(Some(command));
+    }
+    match program {
         Ok(Some(Program::Asgi(app))) => Ok(Some(frameworks::web("asgi", &[&app]))),
         Ok(Some(Program::Command(mut words))) => {
             if let [shell, script] = &mut words[..]
@@ -175,7 +192,10 @@ fn without_procfile(sources: &Sources<'_>, wishes: &Wishes<'_>) -> Result<Option
             {
                 *shell = "bash".into();
             }
-            Ok(Some(node::classify(sources, Command::of(words))))
+            Ok(Some(Command {
+                obstacle: script.and_then(|file| agent_servers::obstacle(sources, &file)),
+                ..node::classify(sources, Command::of(words))
+            }))
         }
         // Several applications are the better explanation.
         undecided => framework.and(undecided.map(|_| None)),
