@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use ignore::gitignore::GitignoreBuilder;
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use serde_json::json;
 
-use super::Draft;
+use super::{Draft, env_files};
 use crate::{
     model::{AgentKind, AgentSpec, DisconnectPolicy, ExposeProtocol, text::escaped},
     project::{
@@ -29,10 +29,10 @@ fn named(paths: &[PathBuf]) -> String {
     escaped(&names.join(", ")).into_owned()
 }
 
-/// The outermost bundled paths that `.dockerignore` lists. They are not left out, because an image often builds them itself.
-pub(crate) fn ignored_by_docker(sources: &Sources<'_>) -> Vec<PathBuf> {
+/// Parses a `.dockerignore`.
+pub(super) fn docker_rules(text: &str) -> Option<Gitignore> {
     let mut builder = GitignoreBuilder::new(".");
-    for line in sources.manifest(".dockerignore").lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         let (sign, pattern) = line
             .strip_prefix('!')
             .map_or(("", line), |pattern| ("!", pattern));
@@ -42,7 +42,12 @@ pub(crate) fn ignored_by_docker(sources: &Sources<'_>) -> Vec<PathBuf> {
             let _ = builder.add_line(None, &format!("{sign}/{pattern}"));
         }
     }
-    let Ok(rules) = builder.build() else {
+    builder.build().ok()
+}
+
+/// The outermost bundled paths that `.dockerignore` lists. They are not left out, because an image often builds them itself.
+pub(crate) fn ignored_by_docker(sources: &Sources<'_>) -> Vec<PathBuf> {
+    let Some(rules) = docker_rules(&sources.manifest(".dockerignore")) else {
         return Vec::new();
     };
     let is_harmless = |path: &Path| {
@@ -108,13 +113,13 @@ pub(crate) fn about_inference(draft: &Draft) {
     }
 }
 
-/// Warnings about the settings that a hosting platform would provide, and that a spec lacks.
+/// Warnings about the settings that a `.env` file or a hosting platform would provide, and that a spec lacks.
 pub(crate) fn missing_settings(
     sources: &Sources<'_>,
     draft: &Draft,
     built_script: Option<&str>,
 ) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(env_files::outside_bundle(sources, draft));
     let uses_launcher = draft
         .commands
         .as_ref()

@@ -77,7 +77,8 @@ pub(crate) fn drafts(
             python,
             overrides,
         };
-        let draft = assembly.draft(project.settings.processes.as_deref())?;
+        let draft = assembly.draft(project.settings.processes.as_deref());
+        let draft = draft.inspect_err(|_| sources.suggest_apply())?;
         if !names.insert(draft.spec.name.clone()) {
             let what = format!("agent {} is defined twice in {source}", draft.spec.name);
             return Err(CliError::usage(

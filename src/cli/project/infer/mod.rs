@@ -47,6 +47,13 @@ const NODE_MAINS: [&str; 6] = [
     "app.js",
 ];
 
+const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
+
 /// How much of a file is read.
 const MAX_SOURCE_BYTES: u64 = 1 << 20;
 
@@ -93,7 +100,7 @@ pub(crate) struct Sources<'a> {
     pub listing: &'a Listing,
 }
 
-fn read(path: &Path) -> String {
+pub(super) fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
     // A file that cannot be read gives no hints.
     let _ = File::open(path).and_then(|file| file.take(MAX_SOURCE_BYTES).read_to_end(&mut bytes));
@@ -180,6 +187,18 @@ impl Sources<'_> {
             let next = "pass --name, or set `name` in quorate.toml";
             CliError::usage("cannot infer a valid name for the agent", next)
         })
+    }
+
+    /// Names the command for the project's Compose file, if it has one.
+    pub fn suggest_apply(&self) {
+        if let Some(file) = COMPOSE_FILES
+            .into_iter()
+            .find(|file| !self.manifest(file).is_empty())
+        {
+            eprintln!(
+                "the project has a Compose file; to deploy its services, run `quorate apply -f {file}` in its directory"
+            );
+        }
     }
 
     pub fn has_python(&self) -> bool {
