@@ -20,10 +20,13 @@ use crate::{
     },
 };
 
+/// A variable probably holds a credential if a word of its name ends in one of these.
+const CREDENTIAL_WORDS: &str = "KEY KEYS TOKEN SECRET PASSWORD PASSWD PASS PASSPHRASE PWD CREDENTIALS DSN";
+
 /// The new text of a project file.
 #[derive(Debug)]
 pub(in crate::cli::deploy) struct Edit {
-    /// The lines that are added or replaced.
+    /// The lines that are added or replaced, with credentials hidden.
     pub lines: Vec<String>,
     /// `None` if the file has a form that cannot be edited safely.
     pub text: Option<String>,
@@ -32,6 +35,40 @@ pub(in crate::cli::deploy) struct Edit {
 fn settings(text: &str) -> Option<Value> {
     let mut settings = json!(toml::from_str::<toml::Table>(text).ok()?);
     forms::normalize(&mut settings).ok().map(|()| settings)
+}
+
+fn is_credential(name: &str, value: &str) -> bool {
+    let is_telling = |word: &str| CREDENTIAL_WORDS.split(' ').any(|end| word.ends_with(end));
+    let authority = value
+        .split_once("://")
+        .and_then(|(_, rest)| rest.split('/').next());
+    name.to_ascii_uppercase().split('_').any(is_telling) || authority.is_some_and(|part| part.contains('@'))
+}
+
+/// The variables in `env` that look like credentials.
+fn credentials(settings: &Value) -> Vec<String> {
+    let all = settings["env"].as_object().into_iter().flatten();
+    let found = all.filter(|(name, value)| value.as_str().is_some_and(|value| is_credential(name, value)));
+    found.map(|(name, _)| name.clone()).collect()
+}
+
+/// Recommends a secret for each credential in a patch. Only an explicit `--save` writes them, because scripts rely on that.
+fn offer_secrets(patch: &mut Value, is_explicit: bool) {
+    for name in credentials(patch) {
+        let secret = name.trim_matches('_').to_ascii_lowercase().replace('_', "-");
+        let fate = match is_explicit {
+            true => format!("and --save writes it to {PROJECT_FILE} as plain text; delete it there"),
+            false => "so it is not saved; to keep it".to_owned(),
+        };
+        let warning = format!(
+            "{name} looks like a credential, {fate}, store it with `quorate secret put {secret}`, and deploy with \
+             `--secret {secret}={name} --save`"
+        );
+        eprintln!("warning: {}", escaped(&warning));
+        if !is_explicit && let Some(variables) = patch["env"].as_object_mut() {
+            variables.remove(&name);
+        }
+    }
 }
 
 /// Applies merge patches to the text of a project file.
@@ -54,12 +91,15 @@ pub(in crate::cli::deploy) fn edit(text: &str, patches: &[Value]) -> Option<Edit
         keys.splice(..0, &both);
     }
     let mut all: Vec<_> = text.lines().map(str::to_owned).collect();
-    let mut lines = Vec::new();
+    let (mut lines, mut shown) = (Vec::new(), wanted.clone());
+    for name in credentials(&wanted) {
+        shown["env"][name] = "(hidden)".into();
+    }
     for key in keys {
-        let value = wanted
-            .get(key)
-            .and_then(|value| toml::Value::try_from(value).ok());
-        let line = value.map(|value| format!("{key} = {value}"));
+        let line = |settings: &Value| {
+            let value = toml::Value::try_from(settings.get(key)?).ok()?;
+            Some(format!("{key} = {value}"))
+        };
         let tables = all
             .iter()
             .position(|line| line.starts_with('['))
@@ -73,8 +113,8 @@ pub(in crate::cli::deploy) fn edit(text: &str, patches: &[Value]) -> Option<Edit
             .iter()
             .position(sets_key)
             .map_or(end..end, |at| at..at + 1);
-        all.splice(place, line.clone());
-        lines.extend(line);
+        all.splice(place, line(&wanted));
+        lines.extend(line(&shown));
     }
     let text = Some(all.join("\n") + "\n").filter(|text| settings(text).as_ref() == Some(&wanted));
     Some(Edit { lines, text })
@@ -129,7 +169,11 @@ pub(in crate::cli::deploy) fn offer(args: &DeployArgs, project: &Project) -> Res
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| unsaved(&path, &error.to_string()))?,
     };
-    let patches = args.lasting_flags(project.spec.contains_key("health"))?;
+    let mut patches = args.lasting_flags(project.spec.contains_key("health"))?;
+    for patch in &mut patches {
+        offer_secrets(patch, args.save);
+    }
+    patches.retain(|patch| *patch != json!({"env": {}}));
     let Some(Edit { lines, text }) = edit(&text, &patches).filter(|edit| !edit.lines.is_empty()) else {
         return Ok(());
     };

@@ -99,3 +99,12 @@ fn saving_keeps_comments_and_merges_settings() {
         assert_eq!(save::edit(other_form, &flags).unwrap().text, None);
     }
 }
+
+#[test]
+fn saving_shows_no_credentials() {
+    let env = json!({"OPENAI_API_KEY": "private", "DB": "postgres://a:private@db/a", "MAX_TOKENS": "512"});
+    let edit = save::edit("env = { PGPASSWORD = 'private' }", &[json!({"env": env})]).unwrap();
+    let shown = edit.lines.concat();
+    assert!(shown.contains("512") && !shown.contains("private"), "{shown}");
+    assert_eq!(edit.text.unwrap().matches("private").count(), 3);
+}
