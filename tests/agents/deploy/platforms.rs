@@ -126,14 +126,15 @@ time.sleep(35)
 server = socket.create_server(('127.0.0.1', int(os.environ['PORT'])))
 time.sleep(1000)";
     Project::new(&stage, "slow").write("main.py", slow);
-    tokio::join!(
+    let ((), (_, said)) = tokio::join!(
         stage.fails(
             "deploy shop --expose http --wait=2m",
             1,
             "deploy it with `--port "
         ),
-        stage.ok("deploy slow --expose http --wait=2m"),
+        deploy(&stage, "slow --expose http --wait=2m"),
     );
+    assert!(!said.contains("a fixed port"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

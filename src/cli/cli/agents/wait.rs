@@ -19,7 +19,7 @@ pub(super) const LOOK: Duration = Duration::from_millis(200);
 /// How long no container must fit before that is the answer: the leader may be about to displace somebody.
 const HOPELESS: Duration = Duration::from_secs(3);
 
-/// Most servers listen within this time. Until then, advice about their port would only mislead.
+/// Most servers listen within this time. A slower one may be healthy too, so only an error gives advice about ports.
 const USUAL_STARTUP: Duration = Duration::from_secs(15);
 
 /// How long a look may take when the time to wait is over.
@@ -90,8 +90,10 @@ pub(in crate::cli) async fn observing(
                 "the change is still in progress: follow it with `quorate agent get {}`",
                 agent.name
             );
+            let unreachable = agent.replicas.iter().find(|replica| is_not_listening(replica));
+            let reason = unreachable.map_or(agent.reason.as_str(), |replica| replica.reason.as_str());
             return Err(CliError::local(
-                format!("the change is not done after {seconds} s: {}", agent.reason),
+                format!("the change is not done after {seconds} s: {reason}"),
                 next,
             ));
         }
@@ -110,8 +112,9 @@ fn progress(agent: &AgentView, replica: &ReplicaView, age: Duration) -> String {
     let runs = replica.generation.filter(|_| agent.generation > 1);
     let runs = runs.map_or_else(String::new, |generation| format!(" (generation {generation})"));
     let (name, ordinal, state) = (&agent.name, replica.ordinal, word(&replica.state));
-    let reason = match age < USUAL_STARTUP && is_not_listening(replica) {
-        true => "waiting for it to listen",
+    let reason = match is_not_listening(replica) {
+        true if age < USUAL_STARTUP => "waiting for it to listen",
+        true => "still waiting for it to listen; `quorate agent get` shows where",
         false => replica.reason.as_str(),
     };
     format!("{name}/{ordinal} {state}{runs}: {reason}")
