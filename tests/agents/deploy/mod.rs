@@ -3,6 +3,7 @@
 mod data;
 mod namespaces;
 mod platforms;
+mod second_deploy;
 
 use std::{
     ffi::OsStr,
