@@ -235,7 +235,7 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
         agent: agent.id,
         ordinal: ordinal.unwrap_or(1),
     };
-    let (blob, offset) = whole_of(&params, &part, agent.spec.has_state_dir())?;
+    let (blob, offset) = whole_of(&params, &part, agent.spec.has_saves())?;
     let put = |stored| CheckpointCommand::Put {
         replica,
         writer: None,

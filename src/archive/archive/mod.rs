@@ -36,6 +36,10 @@ use crate::model::{
 #[doc(hidden)]
 pub const MAX_PATH_BYTES: usize = 1024;
 
+/// The permission bits that a directory in a volume keeps: also the setgid and sticky bits.
+#[doc(hidden)]
+pub const DIRECTORY_MODES: u32 = 0o3777;
+
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
 const MAX_NAMES_BYTES: usize = 32 << 20;
 
@@ -104,6 +108,19 @@ pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
         .take_while(|part| *part == Component::ParentDir)
         .count();
     up < path.components().count() && parts.skip(up).all(|part| matches!(part, Component::Normal(_)))
+}
+
+/// The paths of the regular files in an uncompressed archive.
+#[doc(hidden)]
+pub fn list_files(archive: &[u8]) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in tar::Archive::new(archive).entries()? {
+        let entry = entry?;
+        if entry.header().entry_type().is_file() {
+            paths.push(entry.path()?.into_owned());
+        }
+    }
+    Ok(paths)
 }
 
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.

@@ -12,9 +12,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use tar::{Archive, Entry, EntryType};
+use tar::{Archive, Entry, EntryType, Header};
 
-use super::{ArchiveError, BUFFER_BYTES, Budget, link_stays_inside};
+use super::{ArchiveError, BUFFER_BYTES, Budget, DIRECTORY_MODES, link_stays_inside};
 use crate::model::{MAX_BUNDLE_BYTES, save::MAX_SAVE_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
@@ -33,6 +33,9 @@ pub enum Kind {
         /// The user and group that get the files.
         owner: Option<(u32, u32)>,
     },
+    /// As a state directory, but entries keep their owners, as far as this process may set them.
+    #[doc(hidden)]
+    Volume,
 }
 
 /// Creates the directory `to` and unpacks an archive into it. After an error, the caller removes what was written.
@@ -107,14 +110,50 @@ fn copy_sparsely(size: u64, from: &mut impl Read, to: &File) -> io::Result<u64> 
     Ok(copied)
 }
 
+/// The permissions and the owner that an entry gets.
+#[derive(Clone, Copy)]
+struct Access {
+    mode: u32,
+    owner: Option<(u32, u32)>,
+}
+
+impl Kind {
+    /// The access of a directory that has no entry in the archive.
+    fn implied(self, mode: u32) -> Access {
+        match self {
+            Self::Bundle => Access {
+                mode: 0o555,
+                owner: None,
+            },
+            Self::StateDirectory { owner } => Access { mode, owner },
+            Self::Volume => Access { mode, owner: None },
+        }
+    }
+
+    fn access(self, header: &Header) -> io::Result<Access> {
+        let (mode, is_dir) = (header.mode()?, header.entry_type().is_dir());
+        Ok(match self {
+            Self::Bundle if mode & 0o111 == 0 && !is_dir => Access {
+                mode: 0o444,
+                owner: None,
+            },
+            Self::Volume => Access {
+                mode: mode & if is_dir { DIRECTORY_MODES } else { 0o777 },
+                owner: Some((header.uid()? as u32, header.gid()? as u32)),
+            },
+            _ => self.implied(mode & 0o777),
+        })
+    }
+}
+
 /// The directory that is being filled.
 struct Target<'a> {
     root: &'a Path,
     kind: Kind,
     budget: Budget,
     /// The directories that were created, with the modes that they get at the end.
-    directories: BTreeMap<PathBuf, u32>,
-    links: Vec<(PathBuf, PathBuf)>,
+    directories: BTreeMap<PathBuf, Access>,
+    links: Vec<(PathBuf, PathBuf, Access)>,
 }
 
 impl<'a> Target<'a> {
@@ -126,12 +165,12 @@ impl<'a> Target<'a> {
             kind,
             budget: match kind {
                 Kind::Bundle => Budget::new(MAX_BUNDLE_BYTES),
-                Kind::StateDirectory { .. } => Budget {
+                Kind::StateDirectory { .. } | Kind::Volume => Budget {
                     is_save: true,
                     ..Budget::new(MAX_SAVE_BYTES)
                 },
             },
-            directories: [(PathBuf::new(), 0o700)].into(),
+            directories: [(PathBuf::new(), kind.implied(0o700))].into(),
             links: Vec::new(),
         })
     }
@@ -141,7 +180,10 @@ impl<'a> Target<'a> {
         let link = entry.link_name().map_err(ArchiveError::Malformed)?;
         let link = link.map(|target| target.into_owned());
         self.budget.add(&path, link.as_deref(), entry.size())?;
-        let mode = entry.header().mode().map_err(ArchiveError::Malformed)?;
+        let access = self
+            .kind
+            .access(entry.header())
+            .map_err(ArchiveError::Malformed)?;
         let kind = entry.header().entry_type();
         // `git archive` writes a global header, and `tar -c .` an entry for the directory itself.
         if kind == EntryType::XGlobalHeader || kind.is_dir() && path.as_os_str().is_empty() {
@@ -149,8 +191,8 @@ impl<'a> Target<'a> {
         }
         self.create_parents(&path)?;
         match (kind, link) {
-            (EntryType::Directory, _) => self.create_directory(path, mode),
-            (EntryType::Regular, _) => self.create_file(&path, mode, entry),
+            (EntryType::Directory, _) => self.create_directory(path, access),
+            (EntryType::Regular, _) => self.create_file(&path, access, entry),
             (EntryType::Link, Some(original)) => {
                 let linked = fs::hard_link(self.root.join(inside(&original)?), self.root.join(&path));
                 linked.map_err(ArchiveError::io(&path))
@@ -164,7 +206,7 @@ impl<'a> Target<'a> {
                 ))
             }
             (EntryType::Symlink, Some(target)) => {
-                self.links.push((path, target));
+                self.links.push((path, target, access));
                 Ok(())
             }
             _ => Err(ArchiveError::entry(
@@ -181,23 +223,23 @@ impl<'a> Target<'a> {
             .collect();
         for parent in missing.into_iter().rev() {
             self.budget.add(parent, None, 0)?;
-            self.create_directory(parent.to_owned(), 0o755)?;
+            self.create_directory(parent.to_owned(), self.kind.implied(0o755))?;
         }
         Ok(())
     }
 
-    fn create_directory(&mut self, path: PathBuf, mode: u32) -> Result<(), ArchiveError> {
+    fn create_directory(&mut self, path: PathBuf, access: Access) -> Result<(), ArchiveError> {
         if !self.directories.contains_key(&path) {
             fs::create_dir(self.root.join(&path)).map_err(ArchiveError::io(&path))?;
         }
-        self.directories.insert(path, mode);
+        self.directories.insert(path, access);
         Ok(())
     }
 
     fn create_file(
         &self,
         path: &Path,
-        mode: u32,
+        access: Access,
         entry: &mut Entry<'_, impl Read>,
     ) -> Result<(), ArchiveError> {
         let file = File::create_new(self.root.join(path)).map_err(ArchiveError::io(path))?;
@@ -210,37 +252,36 @@ impl<'a> Target<'a> {
         {
             file.set_modified(time).map_err(ArchiveError::io(path))?;
         }
-        self.set_access(path, mode)
+        self.set_access(path, access)
     }
 
-    fn set_access(&self, path: &Path, mode: u32) -> Result<(), ArchiveError> {
-        let mode = match self.kind {
-            Kind::Bundle if mode & 0o111 == 0 => 0o444,
-            Kind::Bundle => 0o555,
-            Kind::StateDirectory { .. } => mode & 0o777,
-        };
-        let changed = fs::set_permissions(self.root.join(path), Permissions::from_mode(mode));
+    fn set_access(&self, path: &Path, access: Access) -> Result<(), ArchiveError> {
+        let changed = fs::set_permissions(self.root.join(path), Permissions::from_mode(access.mode));
         changed.map_err(ArchiveError::io(path))?;
-        self.set_owner(path)
+        self.set_owner(path, access)
     }
 
-    fn set_owner(&self, path: &Path) -> Result<(), ArchiveError> {
-        match self.kind {
-            Kind::StateDirectory {
-                owner: Some((user, group)),
-            } => lchown(self.root.join(path), Some(user), Some(group)).map_err(ArchiveError::io(path)),
-            _ => Ok(()),
+    fn set_owner(&self, path: &Path, access: Access) -> Result<(), ArchiveError> {
+        let Some((user, group)) = access.owner else {
+            return Ok(());
+        };
+        match lchown(self.root.join(path), Some(user), Some(group)) {
+            // A runner that is not root shares its user with the program.
+            Err(error) if self.kind == Kind::Volume && error.kind() == io::ErrorKind::PermissionDenied => {
+                Ok(())
+            }
+            changed => changed.map_err(ArchiveError::io(path)),
         }
     }
 
     fn finish(self) -> Result<(), ArchiveError> {
-        for (path, target) in &self.links {
+        for (path, target, access) in &self.links {
             symlink(target, self.root.join(path)).map_err(ArchiveError::io(path))?;
-            self.set_owner(path)?;
+            self.set_owner(path, *access)?;
         }
         // The root comes last, so that no other user can enter before everything is in place.
-        for (path, mode) in self.directories.iter().rev() {
-            self.set_access(path, if self.kind == Kind::Bundle { 0o555 } else { *mode })?;
+        for (path, access) in self.directories.iter().rev() {
+            self.set_access(path, *access)?;
         }
         Ok(())
     }

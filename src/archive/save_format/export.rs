@@ -9,7 +9,7 @@ use std::{collections::btree_map::Range, os::unix::ffi::OsStrExt, path::Path, sy
 use tar::EntryType;
 
 use super::{BLOCK_BYTES, BlockId, Entry, HOLE, Template, Tree};
-use crate::archive::Attributes;
+use crate::archive::{Attributes, DIRECTORY_MODES};
 
 const RECORD_BYTES: usize = 512;
 pub(super) const TRAILER_BYTES: usize = 2 * RECORD_BYTES;
@@ -34,6 +34,7 @@ pub(super) fn archived_bytes(path: usize, entry: &Entry) -> u64 {
 /// The consecutive parts of a tree's archive.
 pub struct Export<'a> {
     entries: Range<'a, Arc<Path>, Entry>,
+    is_wanted: &'a (dyn Fn(&Path) -> bool + Sync),
     /// The rest of the current file, and its size.
     blocks: &'a [BlockId],
     left: u64,
@@ -44,6 +45,11 @@ pub struct Export<'a> {
 
 impl<'a> Export<'a> {
     pub fn new(tree: &'a Tree) -> Self {
+        Self::of_some(tree, &|_| true)
+    }
+
+    /// The archive of only some entries.
+    pub fn of_some(tree: &'a Tree, is_wanted: &'a (dyn Fn(&Path) -> bool + Sync)) -> Self {
         let times = tree.entries().map(|(_, entry)| {
             if let Entry::File(file) = entry {
                 file.modified
@@ -53,6 +59,7 @@ impl<'a> Export<'a> {
         });
         Self {
             entries: tree.after(Path::new("")),
+            is_wanted,
             blocks: &[],
             left: 0,
             newest: times.max().unwrap_or(0),
@@ -77,16 +84,18 @@ impl<'a> Export<'a> {
             }
         }
         let (kind, mode, modified) = match entry {
-            Entry::Directory { mode } => (EntryType::Directory, *mode, self.newest),
+            Entry::Directory { mode, .. } => (EntryType::Directory, *mode, self.newest),
             Entry::File(file) => (EntryType::Regular, file.mode, file.modified),
             Entry::Link { .. } => (EntryType::Symlink, 0o777, self.newest),
         };
-        push_header(
-            part,
+        let (mut header, (user, group)) = (
             Attributes { mode, modified }.header(kind, entry.size()),
-            path,
-            entry.target(),
+            entry.owner(),
         );
+        header.set_mode(mode & if kind.is_dir() { DIRECTORY_MODES } else { 0o777 });
+        header.set_uid(user.into());
+        header.set_gid(group.into());
+        push_header(part, header, path, entry.target());
     }
 }
 
@@ -101,7 +110,7 @@ impl Iterator for Export<'_> {
                 self.left -= size;
                 part.push_block(*id, size as usize);
                 pad(&mut part);
-            } else if let Some((path, entry)) = self.entries.next() {
+            } else if let Some((path, entry)) = self.entries.find(|(path, _)| (self.is_wanted)(path)) {
                 self.push_headers(&mut part, path.as_os_str().as_bytes(), entry);
                 (self.blocks, self.left) = (entry.blocks(), entry.size());
             } else {

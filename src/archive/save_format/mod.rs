@@ -25,7 +25,7 @@ pub use self::{
     fold::Fold,
     reader::{Catalog, Source, Template},
     segment::{Header, Layout},
-    tree::{BLOCK_BYTES, BlockId, Entry, File, HOLE, Totals, Tree, block_id},
+    tree::{BLOCK_BYTES, BlockId, Entry, File, HOLE, Owner, Totals, Tree, block_id, content_hash},
 };
 
 fn invalid(problem: &str) -> std::io::Error {

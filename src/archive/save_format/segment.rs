@@ -5,7 +5,7 @@ use std::{ffi::OsStr, io, mem, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BLOCK_BYTES, BlockId, Entry, File, Template, Tree, invalid};
+use super::{BLOCK_BYTES, BlockId, Entry, File, Owner, Template, Tree, invalid};
 use crate::{
     archive::MAX_PATH_BYTES,
     model::save::{MAX_SAVE_BYTES, MAX_SEGMENT_BYTES},
@@ -46,6 +46,11 @@ enum Change {
         path: Bytes,
         first: u32,
         ids: Bytes,
+    },
+    /// Follows the change of an entry that has an owner.
+    Owner {
+        path: Bytes,
+        owner: Owner,
     },
 }
 
@@ -109,12 +114,14 @@ impl Header {
 
 impl Change {
     fn apply(self, tree: &mut Tree) -> Option<()> {
+        let owner = Owner::default();
         let (path, entry) = match self {
+            Self::Owner { path, owner } => return tree.set_owner(parse(&path)?, owner),
             Self::Remove { path } => (path, None),
-            Self::Directory { path, mode } => (path, Some(Entry::Directory { mode })),
+            Self::Directory { path, mode } => (path, Some(Entry::Directory { mode, owner })),
             Self::Link { path, target } => (
                 path,
-                Some((target.len() <= MAX_PATH_BYTES).then_some(Entry::Link { target })?),
+                Some((target.len() <= MAX_PATH_BYTES).then_some(Entry::Link { target, owner })?),
             ),
             Self::File {
                 path,
@@ -130,6 +137,7 @@ impl Change {
                     path,
                     Some(Entry::File(File {
                         mode,
+                        owner,
                         modified,
                         size,
                         blocks,
@@ -193,8 +201,8 @@ impl Layout {
         let path = name.clone();
         self.current.changes.push(match new {
             None => Change::Remove { path },
-            Some(&Entry::Directory { mode }) => Change::Directory { path, mode },
-            Some(Entry::Link { target }) => Change::Link {
+            Some(&Entry::Directory { mode, .. }) => Change::Directory { path, mode },
+            Some(Entry::Link { target, .. }) => Change::Link {
                 path,
                 target: target.clone(),
             },
@@ -207,6 +215,13 @@ impl Layout {
                 size,
             },
         });
+        if let Some(owner) = new.map(Entry::owner).filter(|owner| *owner != Owner::default()) {
+            self.reserve(name.len());
+            self.current.changes.push(Change::Owner {
+                path: name.clone(),
+                owner,
+            });
+        }
         let [old, new] = [old, new].map(|entry| entry.map_or(&[][..], Entry::blocks));
         let mut first = 0;
         while first < new.len() {

@@ -33,6 +33,7 @@ fn segment(path: &str, size: u64, block: &[u8]) -> Vec<u8> {
     let (mut layout, file) = (
         Layout::default(),
         File {
+            owner: (0, 0),
             mode: 0o640,
             modified: 7,
             size,
@@ -40,12 +41,20 @@ fn segment(path: &str, size: u64, block: &[u8]) -> Vec<u8> {
         },
     );
     layout.add_block(block_id(b"hello"), 5);
-    layout.add_change(Path::new("dir"), None, Some(&Entry::Directory { mode: 0o750 }));
+    layout.add_change(
+        Path::new("dir"),
+        None,
+        Some(&Entry::Directory {
+            mode: 0o750,
+            owner: (0, 0),
+        }),
+    );
     layout.add_change(Path::new(path), None, Some(&Entry::File(file)));
     layout.add_change(
         Path::new("link"),
         None,
         Some(&Entry::Link {
+            owner: (0, 0),
             target: "t".repeat(101).into(),
         }),
     );

@@ -1,6 +1,6 @@
 //! The entries of a save, and their totals.
 
-use std::{collections::BTreeMap, ops::Bound, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io, ops::Bound, path::Path, sync::Arc};
 
 use bytes::Bytes;
 
@@ -26,18 +26,27 @@ pub fn block_id(block: &[u8]) -> BlockId {
     }
 }
 
+/// The BLAKE3 hash of a whole file.
+pub fn content_hash(file: impl io::Read) -> io::Result<[u8; 32]> {
+    Ok(blake3::Hasher::new().update_reader(file)?.finalize().into())
+}
+
+/// The user and group of an entry in a volume. Any other entry has zeros, and is restored for the replica's next user.
+pub type Owner = (u32, u32);
+
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    Directory { mode: u32 },
+    Directory { mode: u32, owner: Owner },
     File(File),
-    Link { target: Bytes },
+    Link { target: Bytes, owner: Owner },
 }
 
 /// A regular file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
     pub mode: u32,
+    pub owner: Owner,
     /// In seconds since the Unix epoch.
     pub modified: u64,
     pub size: u64,
@@ -59,8 +68,14 @@ impl Entry {
         }
     }
 
-    pub(super) fn target(&self) -> &[u8] {
-        if let Self::Link { target } = self {
+    pub fn owner(&self) -> Owner {
+        let (Self::Directory { owner, .. } | Self::File(File { owner, .. }) | Self::Link { owner, .. }) =
+            self;
+        *owner
+    }
+
+    pub fn target(&self) -> &[u8] {
+        if let Self::Link { target, .. } = self {
             target
         } else {
             &[]
@@ -126,6 +141,13 @@ impl Tree {
         }
         self.totals.entries = self.entries.len();
         old
+    }
+
+    pub(super) fn set_owner(&mut self, path: &Path, new: Owner) -> Option<()> {
+        let (Entry::Directory { owner, .. } | Entry::File(File { owner, .. }) | Entry::Link { owner, .. }) =
+            self.entries.get_mut(path)?;
+        *owner = new;
+        Some(())
     }
 
     pub(super) fn blocks_mut(&mut self, path: &Path) -> Option<(&mut Vec<BlockId>, u64)> {

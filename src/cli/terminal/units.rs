@@ -83,7 +83,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 23] = [
+const FIELDS: [Field; 24] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -97,6 +97,7 @@ const FIELDS: [Field; 23] = [
     ("/update", "deadline", "deadline_seconds", seconds),
     ("/checkpoint", "every", "every_seconds", seconds),
     ("/checkpoint", "keep_for", "keep_seconds", seconds),
+    ("/files", "move_after", "move_after_seconds", seconds),
     ("/mailbox", "ack", "ack_seconds", seconds),
     ("/mailbox", "max", "max_bytes", size),
     ("/keys", "max", "max_bytes", size),

@@ -25,6 +25,7 @@ mod last_poll;
 mod networks;
 mod observed;
 mod pools;
+mod project_network;
 mod seeds;
 mod services;
 mod unsaved;

@@ -19,7 +19,7 @@ use super::{
     connection::{calls::Connection, error::CallError},
     observed::ENABLED,
 };
-use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, Volume};
+use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, ProjectSite, Volume};
 
 /// For a container to be made, started or removed, on a machine that is busy.
 const CHANGE: Duration = Duration::from_secs(60);
@@ -201,14 +201,17 @@ impl PoolEngine {
         program: Option<&Program>,
     ) -> Result<(), PoolError> {
         let name = pool.member_name(number);
-        if !self.create(pool, &name, digest, login, None).await? {
+        if !self
+            .create(pool, &name, digest, login, &ProjectSite::default())
+            .await?
+        {
             return Ok(());
         }
         self.install(pool, &name, digest, login, program).await?;
         self.start(&name).await
     }
 
-    /// Creates a container unless it exists. Returns whether it has yet to be started. `network` is that of its project.
+    /// Creates a container unless it exists. Returns whether it has yet to be started.
     #[doc(hidden)]
     pub async fn create(
         &self,
@@ -216,7 +219,7 @@ impl PoolEngine {
         name: &str,
         digest: &str,
         login: Option<&RegistryLogin>,
-        network: Option<&str>,
+        site: &ProjectSite<'_>,
     ) -> Result<bool, PoolError> {
         if let Some(found) = self.list(pool.id, Some(name)).await?.pop() {
             return match found.state.as_str() {
@@ -225,7 +228,7 @@ impl PoolEngine {
             };
         }
         let mut body = body(pool, &self.provide(digest, login).await?);
-        self.configure(&mut body, pool, network).await?;
+        self.configure(&mut body, pool, site).await?;
         let options = CreateContainerOptionsBuilder::new().name(name).build();
         match changed(self.connection.docker.create_container(Some(options), body)).await {
             // The previous leader is creating it. The next attempt finds it, if it belongs to the pool.

@@ -7,20 +7,23 @@ use std::{collections::HashMap, io, time::Duration};
 use bollard::{
     body_try_stream,
     models::{
-        self, ContainerCreateBody, EndpointSettings, MountTypeEnum, MountVolumeOptions,
-        MountVolumeOptionsDriverConfig, NetworkConnectRequest, NetworkCreateRequest, PortBinding,
+        self, ContainerCreateBody, MountTypeEnum, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+        PortBinding,
     },
     query_parameters::UploadToContainerOptionsBuilder,
 };
 use bytes::Bytes;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, StreamExt};
 use tokio::{sync::Mutex, time::timeout};
 
 use super::{
+    adoption::archive::Upload,
     connection::error::CallError,
-    pools::{PoolEngine, PoolError, changed, of_making},
+    pools::{PoolEngine, PoolError, changed},
 };
-use crate::model::{BundleId, ContainerSpec, MAX_CONTAINER_ENTRIES, Mount, MountKind, Pool};
+use crate::model::{
+    BundleId, ContainerSpec, Mount, MountKind, Pool, ProjectSite, RESTORE_DIR, RESTORE_PENDING,
+};
 
 /// The time limit for copying a project's files into a container.
 const COPY: Duration = Duration::from_secs(600);
@@ -37,12 +40,12 @@ fn has_host_network(pool: &Pool) -> bool {
 }
 
 impl PoolEngine {
-    /// Adds the settings of a pool's agent to the request that creates a container. `network` is that of its project.
+    /// Adds the settings of a pool's agent to the request that creates a container.
     pub(super) async fn configure(
         &self,
         body: &mut ContainerCreateBody,
         pool: &Pool,
-        network: Option<&str>,
+        site: &ProjectSite<'_>,
     ) -> Result<(), PoolError> {
         let Some(spec) = pool.container.as_deref() else {
             return Ok(());
@@ -76,8 +79,11 @@ impl PoolEngine {
             )
         };
         let mut labels = HashMap::new();
-        for one in spec.mounts.iter().filter(|one| one.seed.is_some()) {
-            let volume = project_volume(one, network)?;
+        for one in others
+            .iter()
+            .filter(|one| one.seed.is_some() || is_restorable(one, site))
+        {
+            let volume = project_volume(one, site)?;
             if let Some(seeding) = self.begin_seeding(&volume).await? {
                 labels.insert(volume, seeding);
             }
@@ -87,7 +93,7 @@ impl PoolEngine {
         host.mounts = Some(
             others
                 .into_iter()
-                .map(|one| mount(one, network, &labels))
+                .map(|one| mount(one, site, &labels))
                 .collect::<Result<_, _>>()?,
         );
         host.extra_hosts = Some(spec.extra_hosts.clone());
@@ -119,11 +125,7 @@ impl PoolEngine {
             .unwrap_or_default()
             .into_keys();
         let agent = pool.spec.service_agent().unwrap_or_default();
-        Ok(paths
-            .filter(|path| !spec.has_mount_at(path) && !Mount::is_disposable(path))
-            .take(MAX_CONTAINER_ENTRIES)
-            .map(|path| Mount::unnamed_volume(agent, &path))
-            .collect())
+        Ok(spec.image_volumes(agent, paths))
     }
 
     /// Connects a created container to its networks, and unpacks its `files` and the seeds of new volumes.
@@ -132,7 +134,8 @@ impl PoolEngine {
         &self,
         pool: &Pool,
         name: &str,
-        network: Option<&str>,
+        image: &str,
+        site: &ProjectSite<'_>,
         read: &(dyn Fn(BundleId) -> Content + Sync),
         turn: &Mutex<()>,
     ) -> Result<(), PoolError> {
@@ -140,9 +143,10 @@ impl PoolEngine {
             return Ok(());
         };
         if !has_host_network(pool) {
-            if let Some(network) = network.filter(|_| !spec.aliases.is_empty()) {
-                let id = self.provide_network(network, turn).await?;
-                self.connect(name, &id, spec).await?;
+            if let Some(home) = site.home.filter(|_| !spec.aliases.is_empty()) {
+                let id = self.provide_network(&home.network, turn).await?;
+                let address = self.fixed_address(&id, site.address).await?;
+                self.connect(name, &id, spec, address).await?;
             }
             for network in &spec.networks {
                 if self.find_network(network.as_str()).await?.is_none() {
@@ -150,21 +154,28 @@ impl PoolEngine {
                         "the external network `{network}` does not exist: create it with `quorate engine network`"
                     )));
                 }
-                self.connect(name, network.as_str(), spec).await?;
+                self.connect(name, network.as_str(), spec, None).await?;
             }
         }
-        // A mount without a seed ends the seeding too, because its program is about to use the volume.
-        let mut volumes = Vec::from_iter(spec.mounts.iter().filter(|one| one.kind == MountKind::Volume));
+        // A mount without a seed ends the seeding too, because its program is about to use the volume. But a reader cannot mark a
+        // volume for its restore, so it leaves that to the writer.
+        let of_image = self.image_volumes(pool, image).await?;
+        let mut volumes = Vec::from_iter(spec.mounts.iter().chain(&of_image));
+        volumes.retain(|one| one.kind == MountKind::Volume && !(one.read_only && is_restorable(one, site)));
         volumes.sort_by_key(|one| one.seed.is_none());
         for one in volumes {
             let unpack = async {
-                match one.seed {
-                    Some(seed) => self.unpack(name, read(seed)).await,
-                    None => Ok(()),
+                if let Some(seed) = one.seed {
+                    self.unpack(name, read(seed)).await?;
                 }
+                if is_restorable(one, site) {
+                    self.unpack(name, Some(stream::iter([restore_mark(one)]).boxed()))
+                        .await?;
+                }
+                Ok(())
             };
-            let volume = project_volume(one, network)?;
-            self.finish_seeding(&volume, unpack, turn).await?;
+            self.finish_seeding(&project_volume(one, site)?, unpack, turn)
+                .await?;
         }
         match spec.files {
             Some(files) => self.unpack(name, read(files)).await,
@@ -186,59 +197,6 @@ impl PoolEngine {
         }
         Ok(())
     }
-
-    /// The id of the network with this name. Engines before version 25 allow duplicates, so every leader picks the same one.
-    async fn find_network(&self, name: &str) -> Result<Option<String>, CallError> {
-        let mut first = None::<String>;
-        let listed = self.connection.networks(|one| {
-            if one.name.as_deref() == Some(name) {
-                first = first.take().into_iter().chain(one.id).min();
-            }
-            Ok(())
-        });
-        listed.await.map(|()| first)
-    }
-
-    async fn provide_network(&self, name: &str, turn: &Mutex<()>) -> Result<String, PoolError> {
-        if let Some(id) = self.find_network(name).await? {
-            return Ok(id);
-        }
-        let _turn = turn.lock().await;
-        if let Some(id) = self.find_network(name).await? {
-            return Ok(id);
-        }
-        let request = NetworkCreateRequest {
-            name: name.to_owned(),
-            // The route to the managers and the published ports then stay on the image policy's network.
-            internal: Some(true),
-            ..Default::default()
-        };
-        let created = changed(self.connection.docker.create_network(request)).await;
-        Ok(created.map_err(of_making)?.id)
-    }
-
-    async fn connect(&self, container: &str, network: &str, spec: &ContainerSpec) -> Result<(), PoolError> {
-        let request = NetworkConnectRequest {
-            container: Some(container.to_owned()),
-            endpoint_config: Some(EndpointSettings {
-                aliases: Some(spec.aliases.clone()),
-                ..Default::default()
-            }),
-        };
-        match changed(self.connection.docker.connect_network(network, request)).await {
-            Err(CallError::Refused { words, .. }) if words.contains("already") => Ok(()),
-            connected => connected.map_err(of_making),
-        }
-    }
-
-    /// Releases the subnet of a project that has left the engine. The engine refuses while a container is still connected, and the
-    /// removal of that container tries again.
-    #[doc(hidden)]
-    pub async fn remove_project_network(&self, name: &str) {
-        if let Err(error) = changed(self.connection.docker.remove_network(name)).await {
-            tracing::debug!(network = name, %error, "a project's network was not removed");
-        }
-    }
 }
 
 fn port_bindings(spec: &ContainerSpec) -> models::PortMap {
@@ -257,19 +215,37 @@ fn port_bindings(spec: &ContainerSpec) -> models::PortMap {
 }
 
 /// The engine's name for a mount of kind `volume`.
-fn project_volume(mount: &Mount, network: Option<&str>) -> Result<String, PoolError> {
-    let prefix = network.ok_or_else(|| PoolError::Engine("the project has no engine yet".into()))?;
-    Ok(format!("{prefix}.{}", mount.source))
+fn project_volume(mount: &Mount, site: &ProjectSite<'_>) -> Result<String, PoolError> {
+    let home = site
+        .home
+        .ok_or_else(|| PoolError::Engine("the project has no engine yet".into()))?;
+    Ok(home.volume_name(mount))
+}
+
+fn is_restorable(mount: &Mount, site: &ProjectSite<'_>) -> bool {
+    mount.kind == MountKind::Volume
+        && (site.restorable.contains(&mount.source) || site.restorable.contains(&mount.volume_key()))
+}
+
+/// The archive that marks a volume as new, so that the runner restores it. The runner may be any user.
+fn restore_mark(mount: &Mount) -> io::Result<Bytes> {
+    let (mut upload, dir) = (
+        Upload::new(),
+        format!("{}/{RESTORE_DIR}/", mount.target.trim_end_matches('/')),
+    );
+    upload.directory(&dir, 0o777, 0)?;
+    upload.file(&format!("{dir}{RESTORE_PENDING}"), &[])?;
+    upload.into_bytes()
 }
 
 /// `labels` has the labels of new volumes, by their names on the engine.
 fn mount(
     mount: &Mount,
-    network: Option<&str>,
+    site: &ProjectSite<'_>,
     labels: &HashMap<String, HashMap<String, String>>,
 ) -> Result<models::Mount, PoolError> {
     let source = match mount.kind {
-        MountKind::Volume => Some(project_volume(mount, network)?),
+        MountKind::Volume => Some(project_volume(mount, site)?),
         _ => Some(mount.source.clone()).filter(|source| !source.is_empty()),
     };
     let driver = MountVolumeOptionsDriverConfig {
@@ -277,7 +253,12 @@ fn mount(
         options: Some(mount.driver_opts.clone().into_iter().collect()),
     };
     let options = MountVolumeOptions {
-        no_copy: Some(mount.kind == MountKind::Empty || mount.seed.is_some()),
+        // A reader's image must not decide the owner of a volume that its writer will restore.
+        no_copy: Some(
+            mount.kind == MountKind::Empty
+                || mount.seed.is_some()
+                || mount.read_only && is_restorable(mount, site),
+        ),
         labels: source.as_ref().and_then(|name| labels.get(name)).cloned(),
         driver_config: (!mount.driver_opts.is_empty()).then_some(driver),
         ..Default::default()

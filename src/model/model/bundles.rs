@@ -86,16 +86,16 @@ pub struct Bundles {
     #[serde(default)]
     #[schema(pattern = "^[0-9a-f]{7,64}(-dirty)?$")]
     pub git_commit: Option<String>,
-    /// Whether each replica runs in a writable copy of the code. What it writes there is lost when it is updated or moved.
-    /// Otherwise, and on runners before version 0.3, the code is read-only.
+    /// Whether each replica runs in a writable copy of the code. What it writes there is lost when it is updated or moved,
+    /// unless `files` keeps it. Otherwise, and on runners before version 0.3, the code is read-only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writable: bool,
     /// Whether a release command has run for this code. Earlier code may not suit the data any more, so a failure during the
     /// rollout's probation is reported and not reverted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
-    /// Paths of files in the writable copy, such as SQLite databases, that are links into the state directory. If the code has
-    /// such a file, that is its first content. Needs `writable` and `checkpoint.directory`.
+    /// Paths in the writable copy that later code never replaces; the code only gives them their first content. Needs `writable`.
+    /// Without `files`, each is a link to a file in the state directory, which needs `checkpoint.directory`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 32)]
     pub kept_files: Vec<String>,
@@ -134,8 +134,8 @@ impl crate::model::AgentSpec {
         bounded("bundles.kept_files", paths.len(), MAX_KEPT_FILES)?;
         paths.iter().try_for_each(|path| Bundles::check_kept_file(path))?;
         rule(
-            paths.is_empty() || self.has_writable_code() && self.has_state_dir(),
-            "kept files need writable code and a state directory: keep both, or deploy with `keep_files = []`",
+            paths.is_empty() || self.has_writable_code() && self.has_saves(),
+            "kept files need writable code, and a state directory or `files`: keep both, or deploy with `keep_files = []`",
         )
     }
 

@@ -26,6 +26,7 @@ mod containers;
 mod error;
 mod hub;
 mod isolation;
+mod kept;
 mod liveness;
 mod process;
 mod saves;

@@ -322,7 +322,10 @@ fn port_handover(state: &State, pool: &Pool, prepared: u64) -> Option<PoolStep> 
         None => Some(PoolStep::Retire {
             number,
             idle: false,
-            reason: format!("`{}` has the published port of its replacement", holder.name),
+            reason: format!(
+                "`{}` has the published port or the address of its replacement",
+                holder.name
+            ),
         }),
     }
 }

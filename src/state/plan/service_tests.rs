@@ -1,5 +1,7 @@
 //! Agents with containers of their own, through both the planners and apply: engines, volumes, ports and dependencies.
 
+mod volume_tests;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -136,7 +138,7 @@ fn join(bench: &mut StateFixture, id: u64) {
     };
     let mut connect = bench.connecting(id, 1, Some(&theirs), resources);
     if let Command::Container(ContainerCommand::Connect { capabilities, .. }) = &mut connect {
-        capabilities.runner = "0.3.0".into();
+        capabilities.runner = if bench.state.is_v4() { "0.4.0" } else { "0.3.0" }.into();
     }
     bench.apply(connect).unwrap();
     let _ = bench.locate(id, 1, &theirs, LocateResult::There);

@@ -1,4 +1,4 @@
-//! SQLite databases beside the code are kept, or else reported by the update that would delete them.
+//! Files beside the code and in the home are kept, or else reported by the update that would delete them.
 
 use std::fs;
 
@@ -22,8 +22,8 @@ async fn a_database_beside_the_code_outlives_updates_and_moves() {
     let stage = Stage::with_processes(&["a", "b"]).await;
     let project = Project::new(&stage, "shop");
     project.write("main.py", &counter("'data/app.db'", "first"));
-    deploy(&stage, "shop").await;
-    // The name can no longer be inferred.
+    let said = deploy(&stage, "shop").await.1;
+    assert!(said.contains("agent shop keeps the files"), "{said}");
     project.write("main.py", &counter("'data/app.' + 'db'", "second"));
     deploy(&stage, "shop").await;
     prints(&stage, "shop", "second 2").await;
@@ -31,14 +31,14 @@ async fn a_database_beside_the_code_outlives_updates_and_moves() {
     prints(&stage, "shop", "second 3").await;
     assert_eq!(deploy(&stage, "shop").await.0["changed"], false);
 
-    // A spec file need not know of the state directory.
+    // A spec file need not know that files are kept.
     project.write("agent.toml", "name = 'shop'\ncommand = 'python3 -u main.py'");
     stage.ok("apply -f shop/agent.toml --wait").await;
     prints(&stage, "shop", "second 4").await;
     let scaled = stage.fed("agent scale shop 2", b"").await;
     let said = String::from_utf8_lossy(&scaled.stderr);
     assert!(
-        scaled.status.success() && said.contains("has its own data/app.db"),
+        scaled.status.success() && said.contains("has its own files"),
         "{said}"
     );
 
@@ -51,7 +51,7 @@ async fn an_update_does_not_delete_a_database_unasked() {
     let stage = Stage::with_processes(&["a"]).await;
     let project = Project::new(&stage, "shop");
     project.write("reference.db", "is only read");
-    project.write("quorate.toml", "keep_files = ['other.db']");
+    project.write("quorate.toml", "keep_files = ['other.db']\nfiles.keep = false");
     project.says("unused");
     deploy(&stage, "shop").await;
     project.write(
@@ -66,13 +66,15 @@ async fn an_update_does_not_delete_a_database_unasked() {
         "agent update shop --env A=1",
         "agent rollback shop",
     ] {
-        stage.fails(line, 1, "shop/1 has written: ./app.db\n").await;
+        stage
+            .fails(line, 1, "shop/1 has written: ./app.db, ./notes\n")
+            .await;
     }
     assert!(!on_terminal(&stage, "deploy shop --env A=1", "n\n").await);
     assert_eq!(stage.running("shop").await.generation, 2);
     assert!(on_terminal(&stage, "agent update shop --env A=1 --wait", "y\n").await);
 
-    // The steps that the error recommends.
+    // A downloaded file becomes the first content of a link.
     let saved = stage.ok("agent exec shop -- cat app.db").await;
     fs::write(project.0.join("app.db"), saved).unwrap();
     project.write(".quorateignore", "app.db");
@@ -90,11 +92,13 @@ async fn a_script_for_the_last_release_is_only_warned() {
     let stage = Stage::with_processes(&["a"]).await;
     // This also runs in read-only code.
     Project::new(&stage, "shop").write("run.sh", "echo a >> app.db; exec sleep 1000");
-    deploy(&stage, "shop").await;
+    let said = deploy(&stage, "shop --keep-files=false").await.1;
+    assert!(said.contains("--keep-files keeps them"), "{said}");
     assert!(!on_terminal(&stage, "deploy shop --env A=1", "n\n").await);
     for line in [
         "deploy shop --env A=1",
         "agent update shop --env A=2 --wait",
+        "agent restart shop --wait",
         "agent rollback shop",
     ] {
         let output = stage.fed(line, b"").await;
@@ -109,16 +113,102 @@ async fn a_script_for_the_last_release_is_only_warned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kept_database_is_migrated_even_if_the_bundled_one_is_up_to_date() {
     let stage = Stage::with_processes(&["a"]).await;
-    let project = Project::new(&stage, "shop");
-    project.write("run.sh", "echo has $(cat app.db); exec sleep 1000");
-    for version in ["one", "two"] {
-        let release = format!("grep -q {version} app.db || echo {version} >> app.db");
+    for (name, setting) in [("shop", "keep_files = ['app.db']"), ("site", "")] {
+        let project = Project::new(&stage, name);
         project.write(
-            "quorate.toml",
-            &format!("keep_files = ['app.db']\nrelease = '{release}'"),
+            "run.sh",
+            "echo row >> app.db; echo has $(tail -n +2 app.db); exec sleep 1000",
         );
-        project.write("app.db", &format!("{version}\n"));
-        deploy(&stage, "shop").await;
+        for version in ["one", "two"] {
+            let release = format!("grep -q {version} app.db || echo {version} >> app.db");
+            project.write("quorate.toml", &format!("{setting}\nrelease = '{release}'"));
+            project.write("app.db", &format!("SQLite format 3\0\n{version}\n"));
+            deploy(&stage, name).await;
+        }
+        prints(&stage, name, "has one row two row").await;
     }
-    prints(&stage, "shop", "has one two").await;
+}
+
+/// A script that appends a word to files beside its code and in its home, and prints those on which they agree.
+fn diary(word: &str) -> String {
+    format!(
+        "files=\"notes media/a $HOME/.history\"; mkdir -p media; printf {word}, | tee -a $files >/dev/null; echo $(sort -u $files); exec sleep 1000"
+    )
+}
+
+async fn follows_its_replica(stage: &Stage, settings: &str) {
+    let project = Project::new(stage, "bot");
+    project.write(
+        "quorate.toml",
+        &format!("{settings}\nclean_env = true\nupdate.settle = '1s'"),
+    );
+    project.write("run.sh", &diary("old"));
+    deploy(stage, "bot --keep-files=false").await;
+    project.write("run.sh", &diary("new"));
+    let said = deploy(stage, "bot --keep-files").await.1;
+    assert!(!said.contains("warning"), "{said}");
+    let mut expected = "old,new,".to_owned();
+    for (line, word) in [
+        ("restart bot --wait", "new,"),
+        ("migrate bot", "new,"),
+        ("rollback bot --wait", "old,"),
+    ] {
+        prints(stage, "bot", &expected).await;
+        stage.ok(&format!("agent {line}")).await;
+        expected += word;
+    }
+    prints(stage, "bot", &expected).await;
+
+    stage.ok("agent pause bot --wait").await;
+    stage.ok("agent checkpoint get bot --out files.tar").await;
+    stage.ok("agent checkpoint put bot files.tar").await;
+    stage.ok("agent resume bot --wait").await;
+    prints(stage, "bot", &format!("{expected}old,")).await;
+
+    fs::create_dir(project.0.join("media")).unwrap();
+    project.write("media/a", "local");
+    let said = deploy(stage, "bot").await.1;
+    assert!(said.contains("bot/1: the deploy replaced media/a"), "{said}");
+    assert_eq!(
+        stage.ok("agent exec bot -- cat ../replaced/*/media/a").await,
+        format!("{expected}old,")
+    );
+    assert!(stage.running("bot").await.replicas[0].went_back.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_of_a_running_replica_are_carried_over_and_then_follow_it() {
+    follows_its_replica(&Stage::with_processes(&["a", "b"]).await, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn files_and_linked_files_follow_a_replica_whose_user_changes() {
+    follows_its_replica(&Stage::with(&["a", "b"]).await, "keep_files = ['notes']").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_checkpoint_of_the_local_api_is_kept_with_the_files() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    let project = Project::new(&stage, "bot");
+    project.write("quorate.toml", "local_api = 'loopback'\nupdate.settle = '1s'");
+    project.write("main.py", "import http.client, os, time
+def call(method, body=None, **headers):
+    api = http.client.HTTPConnection(os.environ['QUORATE_API_URL'][7:])
+    headers = {name.replace('_', '-'): value for name, value in headers.items()}
+    api.request(method, '/v1/checkpoint', body, {'Authorization': 'Bearer ' + os.environ['QUORATE_API_TOKEN'], **headers})
+    return api.getresponse()
+path = os.environ['QUORATE_CHECKPOINT']
+old = open(path).read() if os.path.exists(path) else ''
+version = call('PUT', old + '?').getheader('ETag')
+codes = [call('PUT', old + end, If_Match=version).status for end in 'xxy']
+print(call('GET').read().decode(), *codes)
+time.sleep(1000)");
+    deploy(&stage, "bot").await;
+    prints(&stage, "bot", "x 200 200 412").await;
+    assert_eq!(stage.ok("agent checkpoint get bot").await, "x");
+    deploy(&stage, "bot --keep-files").await;
+    prints(&stage, "bot", "xx 200 200 412").await;
+    stage.ok("agent migrate bot").await;
+    prints(&stage, "bot", "xxx 200 200 412").await;
 }

@@ -87,10 +87,13 @@ async fn an_ignored_env_file_is_named_and_a_saved_key_is_not_shown() {
 async fn only_an_existing_agent_runs_a_definition_as_a_script() {
     let stage = Stage::with_processes(&[]).await;
     let code = "from agents import Agent\nagent = Agent(name='a')\n";
-    Project::new(&stage, "bot").write("agent.py", code);
+    let project = Project::new(&stage, "bot");
+    project.write("agent.py", code);
     stage
         .fails("deploy bot --no-wait", 2, "only defines an agent")
         .await;
-    stage.ok("deploy bot --no-wait -- python3 agent.py").await;
+    project.write("agent.py", &format!("{code}agent.run()"));
+    stage.ok("deploy bot --no-wait").await;
+    project.write("agent.py", code);
     stage.ok("deploy bot --no-wait").await;
 }

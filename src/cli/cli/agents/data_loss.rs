@@ -1,5 +1,7 @@
 //! Reports the files that an update would delete because they exist only in a replica's copy of the code or of a project's files.
 //!
+//! This concerns only agents that do not keep those files.
+//!
 //! It runs `find` beside each replica, and looks for files that were written after the copy was made. That is a check at one
 //! moment: it protects neither later writes nor data in a container that fails.
 //!
@@ -31,6 +33,7 @@ const MAX_OUTPUT_BYTES: usize = 1 << 20;
 const NAMED_FILES: usize = 5;
 
 const DATABASES: &str = "*.db *.db-wal *.db3 *.db3-wal *.sqlite *.sqlite-wal *.sqlite3 *.sqlite3-wal";
+const LANGCHAIN_CACHE: &str = ".langchain.db";
 const DATA_DIRECTORIES: &str = "data .data uploads upload media backups";
 
 /// A database in `dist` or `build` counts, because a compiled program may keep it beside itself.
@@ -63,6 +66,10 @@ pub(in crate::cli) struct Invocation<'a> {
     pub is_strict_apply: bool,
     /// Whether a terminal is treated as a script.
     pub yes: bool,
+    /// Whether the spec stays the same.
+    pub is_restart: bool,
+    /// Whether the runners will save the files beside the code for the next spec.
+    pub is_carried_over: bool,
 }
 
 /// A command that lists files which an update would delete.
@@ -73,6 +80,8 @@ struct Search {
     declared: Vec<String>,
     /// Whether data fails a script.
     stops_scripts: bool,
+    /// Whether it searches the copy of a bundle, where only a database fails a script.
+    is_in_code: bool,
     /// How the user can keep such data.
     remedy: &'static str,
 }
@@ -124,15 +133,20 @@ impl Search {
     /// The searches for what is lost if `next`, or an unknown spec, replaces `current`.
     fn all(current: &AgentSpec, next: Option<&AgentSpec>, invocation: Invocation<'_>) -> Vec<Self> {
         let (mut all, databases) = (Vec::new(), any_of("-name", DATABASES.split(' ')));
-        if current.has_writable_code() && next.is_none_or(|next| !next.runs_as(current)) {
+        let is_kept = current.keeps_files() || invocation.is_carried_over;
+        if current.has_writable_code() && !is_kept && next.is_none_or(|next| !next.runs_as(current)) {
             all.push(Self {
-                command: find(IN_CODE, &[], PACKAGES, &[], &databases),
+                command: find(IN_CODE, &[], PACKAGES, &[], &[]),
                 declared: Vec::new(),
-                stops_scripts: may_rely_on_writable_code(current),
-                remedy: "put it in the project, and list it in `keep_files` and `include` in quorate.toml",
+                stops_scripts: may_rely_on_writable_code(current) && !invocation.is_restart,
+                is_in_code: true,
+                remedy: match next.is_some_and(AgentSpec::keeps_files) {
+                    true => "upgrade the replica's runner to version 0.4 first",
+                    false => "pass --keep-files to `quorate deploy` or `quorate agent update`",
+                },
             });
         }
-        if next.is_some_and(|next| next.image_key() == current.image_key()) {
+        if invocation.is_restart || next.is_some_and(|next| next.image_key() == current.image_key()) {
             return all;
         }
         let (mut copies, mut others, mut declared) = (Vec::new(), Vec::new(), Vec::new());
@@ -153,6 +167,7 @@ impl Search {
                 command: find(IN_PATHS, &copies, Mount::DISPOSABLE, &others, &[]),
                 declared,
                 stops_scripts: !is_service || invocation.is_strict_apply,
+                is_in_code: false,
                 remedy: "mount a named volume for such files",
             });
         }
@@ -163,6 +178,7 @@ impl Search {
                 declared: Vec::new(),
                 // Version 0.2 runs the `image` of a service that has `build` too.
                 stops_scripts: !is_service,
+                is_in_code: false,
                 remedy: "move the database to a directory that is a `VOLUME` of the Dockerfile",
             });
         }
@@ -172,8 +188,10 @@ impl Search {
     /// Whether a file that is not scratch fails a script. Any other may have been generated, and a hidden one is usually a tool's.
     fn is_stopped_by(&self, path: &str) -> bool {
         let is_database = DATABASES.split(' ').any(|name| path.ends_with(&name[1..]));
-        let is_stored = path.split('/').any(|part| is_among(DATA_DIRECTORIES, part));
-        let is_hidden = path.replace("/.data/", "/").contains("/.");
+        let is_stored = !self.is_in_code && path.split('/').any(|part| is_among(DATA_DIRECTORIES, part));
+        let (dir, name) = path.rsplit_once('/').unwrap_or_default();
+        let is_hidden = format!("{dir}/").replace("/.data/", "/").contains("/.")
+            || name.starts_with('.') && (!is_database || name.starts_with(LANGCHAIN_CACHE));
         let is_declared = self.declared.iter().any(|dir| Path::new(path).starts_with(dir));
         self.stops_scripts && (is_declared || !is_hidden && (is_database || is_stored))
     }
@@ -240,14 +258,54 @@ impl Search {
 
 /// Warns if an agent has several replicas, which do not share its kept files.
 pub(in crate::cli) fn warn_of_separate_files(spec: &AgentSpec) {
-    if spec.replicas > 1 && !spec.kept_files().is_empty() {
+    let listed = Some(spec.kept_files().join(", ")).filter(|listed| !listed.is_empty());
+    if let Some(files) = listed
+        .or(spec.keeps_home().then(|| "files".into()))
+        .filter(|_| spec.replicas > 1)
+    {
         eprintln!(
             "warning: each replica of agent {} has its own {}, and does not see the data of the others; run one replica, or use a \
              database server",
             spec.name,
-            escaped(&spec.kept_files().join(", "))
+            escaped(&files)
         );
     }
+}
+
+/// Warns if a restart would delete files that a replica has written.
+pub(super) async fn before_restart(client: &Client, name: &str) -> Result<(), CliError> {
+    // The restart itself reports why the agent cannot be read.
+    let Ok(agent) = client.agent(name).await else {
+        return Ok(());
+    };
+    let invocation = Invocation {
+        is_restart: true,
+        yes: true,
+        ..Invocation::default()
+    };
+    DiscardArgs { discard_data: false }
+        .check(client, &agent.spec, None, invocation)
+        .await
+}
+
+/// Whether a replica may have a runner that cannot carry its files over.
+async fn has_old_runner(client: &Client, name: &str) -> Result<bool, CliError> {
+    for id in client
+        .agent(name)
+        .await?
+        .replicas
+        .iter()
+        .filter_map(|one| one.container)
+    {
+        if !client
+            .container(&id.to_string())
+            .await
+            .is_ok_and(|one| one.capabilities.is_0_4_or_later())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl DiscardArgs {
@@ -257,9 +315,25 @@ impl DiscardArgs {
         client: &Client,
         current: &AgentSpec,
         next: Option<&AgentSpec>,
-        invocation: Invocation<'_>,
+        mut invocation: Invocation<'_>,
     ) -> Result<(), CliError> {
         next.into_iter().for_each(warn_of_separate_files);
+        if next.is_some_and(|next| {
+            current.keeps_home() && !next.keeps_home() || current.keeps_code() && !next.keeps_code()
+        }) {
+            eprintln!(
+                "warning: agent {0} starts without the files that it has kept; `quorate agent checkpoint get {0}` downloads them",
+                current.name
+            );
+        }
+        invocation.is_carried_over = !current.keeps_files()
+            && next.is_some_and(AgentSpec::keeps_code)
+            && !has_old_runner(client, &current.name).await?;
+        let change = if invocation.is_restart {
+            "restart"
+        } else {
+            "update"
+        };
         let (name, searches) = (current.name.as_str(), Search::all(current, next, invocation));
         if self.discard_data || searches.is_empty() {
             return Ok(());
@@ -286,13 +360,18 @@ impl DiscardArgs {
             } else if search.is_stopped_by(&files[0]) {
                 false
             } else {
-                eprintln!("warning: the update deletes files {written}; to keep such a file, {remedy}");
+                eprintln!("warning: the {change} deletes files {written}; to keep such a file, {remedy}");
                 true
             };
             if !goes_on {
+                let download = match search.is_in_code {
+                    true => String::new(),
+                    false => format!(
+                        "download it and any FILE-wal while nothing writes, with `quorate agent exec {name} --replica {ordinal} -- cat FILE`, then "
+                    ),
+                };
                 let next = format!(
-                    "nothing was changed; to keep a file, download it and any FILE-wal while nothing writes, with `quorate agent exec \
-                     {name} --replica {ordinal} -- cat FILE`, then {remedy}; --discard-data lets the update delete the replica's copy"
+                    "nothing was changed; to keep a file, {download}{remedy}; --discard-data lets the update delete the replica's copy"
                 );
                 return Err(CliError::local(what, next));
             }
@@ -329,7 +408,7 @@ mod tests {
         let scratch = "./http_cache.sqlite /app/.mypy_cache/a /app/__pycache__/a /app/logs/today /app/data/app.log.1 /app/nohup.out \
             /app/var/cache/a.db /app/a.egg-info/PKG-INFO /app/staticfiles/media/a.js ./celerybeat-schedule.db";
         let other = "/app/package-lock.json /app/notes.txt ./.langchain.db /root/.pki/cert9.db";
-        let data = "./app.db ./blog.sqlite3-wal ./log.db /app/.data/a /app/uploads/a.png /etc/app.json";
+        let data = "./.chat.sqlite ./app.db ./blog.sqlite3-wal ./log.db /app/.data/a /app/uploads/a.png /etc/app.json";
         for (paths, expected) in [(scratch, None), (other, Some(false)), (data, Some(true))] {
             for path in paths.split_whitespace() {
                 let found = (!is_scratch(path)).then(|| search.is_stopped_by(path));

@@ -305,6 +305,9 @@ impl Changes {
                 sure.ask(async || Ok(removal::of_agent(&client.agent(name).await?)))
                     .await?;
             }
+            if matches!(action, AgentAction::Restart) && !self.how.dry_run {
+                Box::pin(data_loss::before_restart(client, name)).await?;
+            }
             let change = Change {
                 name: name.to_owned(),
                 how: self.how,

@@ -43,6 +43,8 @@ impl Replacement {
             Err(error) if error.code() == Some("not_found") => return Ok(None),
             found => found?,
         };
+        let mut spec = spec.clone();
+        spec.inherit_files(&agent.spec);
         let (current, mut wanted) = (sent["spec"].take(), json!(spec));
         restore(&json!(agent.spec), &current, &mut wanted, StandIns::Literal);
         digest::resolve(client, &spec.name, &current, &mut wanted).await?;

@@ -76,6 +76,12 @@ pub struct SpecArgs {
     /// Give each replica a directory, $QUORATE_STATE_DIR, whose files are saved and move with the replica
     #[arg(long)]
     pub(in crate::cli) state_dir: bool,
+    /// Keep the files that each replica writes beside its code, in its home and in its volumes; `--keep-files=false` turns this off
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(in crate::cli) keep_files: Option<bool>,
+    /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    pub(in crate::cli) move_after: Option<u64>,
     /// User to run as in the container, by name or UID; by default the agent gets a dedicated user
     #[arg(long, value_name = "USER")]
     pub(in crate::cli) user: Option<String>,
@@ -235,6 +241,8 @@ impl SpecArgs {
             ("configs", inputs(&self.config)),
             ("working_dir", json!(self.working_dir)),
             ("checkpoint.directory", json!(self.state_dir.then_some(true))),
+            ("files.keep", json!(self.keep_files)),
+            ("files.move_after_seconds", json!(self.move_after)),
             ("user", json!(self.user)),
             ("constraints", json!(self.constraints)),
             ("resources.cpu_millis", json!(self.cpu)),

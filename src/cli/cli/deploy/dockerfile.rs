@@ -17,7 +17,7 @@ use crate::{
     project::{
         directory::{Project, recipe::DOCKERFILE},
         dockerfile::{Plan, Scratch, build, config::ImageConfig, layers},
-        drafts::{Draft, release::Release},
+        drafts::{Draft, env_files, release::Release},
         infer::commands::{Command, strict},
     },
 };
@@ -63,6 +63,7 @@ impl Plan {
     pub(super) async fn deploy(
         mut self,
         deployment: &Deployment<'_>,
+        project: &Project,
         began: Instant,
     ) -> Result<(), CliError> {
         let (client, is_dry_run) = (&deployment.context.client, deployment.args.dry_run);
@@ -77,10 +78,14 @@ impl Plan {
         let config = ImageConfig::of(&image)?;
         for draft in &mut self.drafts {
             config.complete(draft)?;
+            if let Some(warning) = env_files::outside_image(&self.root, draft) {
+                eprintln!("warning: {}", escaped(&warning));
+            }
             for (field, value) in &draft.inferred {
                 eprintln!("inferred {field}: {}", escaped(value));
             }
         }
+        Box::pin(deployment.keep_volumes(&mut self.drafts)).await?;
         if is_dry_run {
             let size = bytes(image.layers.iter().map(|layer| layer.bytes).sum());
             return self.drafts.iter().try_for_each(|Draft { spec, .. }| {
@@ -103,6 +108,8 @@ impl Plan {
             (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(Box::new(upload.clone())));
         };
         self.drafts.iter_mut().for_each(|draft| assign(&mut draft.spec));
+        let declared = Vec::from_iter(&mut self.drafts);
+        let leftovers = deployment.group(project, declared).await?;
         if let Some(release) = &mut release {
             config.assign(&mut release.job)?;
             assign(&mut release.job);
@@ -122,6 +129,7 @@ impl Plan {
                 .roll_out(&draft, None, std::mem::take(&mut sent), began)
                 .await?;
         }
+        leftovers.report();
         Ok(())
     }
 }

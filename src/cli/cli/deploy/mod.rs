@@ -9,10 +9,12 @@ mod changes;
 mod dockerfile;
 #[cfg(test)]
 mod dockerfile_tests;
+mod files;
 #[cfg(test)]
 mod inference_tests;
 pub(super) mod init;
 mod inventory;
+mod leftovers;
 mod plan;
 mod release;
 mod startup;
@@ -167,7 +169,7 @@ impl Deployment<'_> {
                     "remove it, and keep the files in a `VOLUME`",
                 ));
             }
-            Box::pin(plan.deploy(self, began)).await?;
+            Box::pin(plan.deploy(self, &project, began)).await?;
             return changes::save::offer(self.args, &project);
         }
         let (dir, listing, source) = list_project(project.clone()).await?;
@@ -178,7 +180,10 @@ impl Deployment<'_> {
         };
         notices::about_files(&sources);
         let (mut plan, code) = self.prepare(&project, &sources, &source).await?;
+        let declared = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
+        let leftovers = Box::pin(self.group(&project, declared)).await?;
         if self.args.dry_run {
+            leftovers.report();
             return plan
                 .agents
                 .iter()
@@ -210,6 +215,7 @@ impl Deployment<'_> {
             hint.iter().for_each(|hint| eprintln!("{hint}"));
             rolled_out?;
         }
+        leftovers.report();
         changes::save::offer(self.args, &project)
     }
 
@@ -230,6 +236,7 @@ impl Deployment<'_> {
         let mut drafts = specs::drafts(project, sources, python.as_ref(), &overrides)?;
         for draft in &mut drafts {
             self.keep_earlier_command(draft).await?;
+            self.check_command(draft).await?;
             notices::about_inference(draft);
             for warning in notices::missing_settings(sources, draft, project.built_script) {
                 eprintln!("warning: {}", escaped(&warning));
@@ -251,24 +258,24 @@ impl Deployment<'_> {
                 archive = dependencies.archive;
             }
             let writable = overrides.is_v3 && project.settings.writable != Some(false);
-            let kept_files = self
-                .keep_files(&project.settings, sources, &mut draft, writable)
-                .await?;
             draft.spec.bundles = Some(Box::new(Bundles {
                 code: BundleId(code.archive.blob.id),
                 dependencies: archive.as_ref().map(|archive| BundleId(archive.blob.id)),
                 git_commit: git_commit.clone(),
                 writable,
                 released: false,
-                kept_files,
+                kept_files: Vec::new(),
             }));
+            Box::pin(self.keep_files(&project.settings, sources, &mut draft)).await?;
             draft
                 .spec
                 .check()
                 .map_err(|why| CliError::usage(why.to_string(), "correct quorate.toml"))?;
             prepared.push((draft, archive));
         }
-        Ok((Plan::of(prepared, &project.settings, overrides.is_v3)?, code))
+        let mut plan = Plan::of(prepared, &project.settings, overrides.is_v3)?;
+        files::fit_volumes(plan.agents.iter_mut().map(|(draft, _)| draft));
+        Ok((plan, code))
     }
 
     /// Reads from the cluster. The result is `None` only in a dry run that gets no answer.
@@ -303,6 +310,9 @@ impl Deployment<'_> {
         let change = submit::submit(client, draft).await?;
         if !self.args.no_wait {
             startup::attend(client, &change, self.args.wait).await?;
+            if change.changed && change.spec.keeps_home() {
+                Box::pin(files::report(client, &change.spec.name, change.generation == 1)).await;
+            }
         }
         if change.changed && change.generation == 1 {
             notices::about_disconnect_policy(&change.spec);

@@ -10,14 +10,22 @@ use crate::{
         },
     },
     model::text::escaped,
-    project::{
-        directory::Settings,
-        drafts::{Draft, databases},
-        infer::Sources,
-    },
+    project::drafts::Draft,
 };
 
 impl Deployment<'_> {
+    /// Rejects an inferred command that cannot work, unless the agent already runs it.
+    pub(super) async fn check_command(&self, draft: &Draft) -> Result<(), CliError> {
+        let Some((why, next)) = draft.commands.as_ref().and_then(|all| all.main.obstacle.clone()) else {
+            return Ok(());
+        };
+        let agent = self.lookup(find(&self.context.client, &draft.spec.name)).await?;
+        match agent.flatten().is_some_and(|agent| draft.runs(&agent.spec)) {
+            true => Ok(()),
+            false => Err(CliError::usage(format!("cannot infer the command: {why}"), next)),
+        }
+    }
+
     /// An agent keeps the command that an earlier version inferred for it, because it may rely on that.
     pub(super) async fn keep_earlier_command(&self, draft: &mut Draft) -> Result<(), CliError> {
         let Some(earlier) = draft.earlier.take().filter(|_| !self.args.infer_again) else {
@@ -37,50 +45,6 @@ impl Deployment<'_> {
             *draft = *earlier;
         }
         Ok(())
-    }
-
-    /// The files beside the code that an agent keeps. If there are any, it gets a state directory.
-    ///
-    /// They are inferred only for a new agent, because an existing one may rely on being stateless. From then on they stay.
-    pub(super) async fn keep_files(
-        &self,
-        settings: &Settings,
-        sources: &Sources<'_>,
-        draft: &mut Draft,
-        is_writable: bool,
-    ) -> Result<Vec<String>, CliError> {
-        let agent = self
-            .lookup(find(&self.context.client, &draft.spec.name))
-            .await?
-            .flatten();
-        let earlier = agent.as_ref().map_or(&[][..], |agent| agent.spec.kept_files());
-        let mut files = settings.keep_files.clone().unwrap_or_else(|| earlier.to_vec());
-        // A database that was downloaded to become the first content is usually ignored by Git.
-        let new = files.iter().filter(|file| !earlier.contains(file));
-        for file in new.flat_map(|file| [file.clone(), format!("{file}-wal")]) {
-            if sources.dir.join(&file).is_file() && !sources.listing.has(&file) {
-                eprintln!(
-                    "warning: {} is not bundled, so the agent starts without its content; list it in `include` to start with it",
-                    escaped(&file)
-                );
-            }
-        }
-        let may_infer = settings.keep_files.is_none() && settings.agents.is_none() && is_writable;
-        if may_infer && (agent.is_none() || !files.is_empty()) {
-            for file in databases::find(sources, draft) {
-                if !files.contains(&file) && files.len() < databases::MAX_DATABASES {
-                    eprintln!(
-                        "inferred database: {}, which is kept in the state directory; `keep_files` in quorate.toml overrides this",
-                        escaped(&file)
-                    );
-                    files.push(file);
-                }
-            }
-        }
-        if !files.is_empty() {
-            draft.spec.checkpoint.get_or_insert_default().directory = true;
-        }
-        Ok(files)
     }
 
     /// Prints what changes, and asks a terminal if that may be a mistake or would delete data. Returns whether any agent gets a

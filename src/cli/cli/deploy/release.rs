@@ -47,7 +47,7 @@ impl Release {
         };
         let is_kept = drafts
             .first()
-            .is_some_and(|draft| !draft.spec.kept_files().is_empty());
+            .is_some_and(|draft| draft.spec.keeps_code() || !draft.spec.kept_files().is_empty());
         for Draft { spec, .. } in drafts {
             if is_local && own_command(spec).0.is_empty() {
                 return Err(CliError::local(
@@ -65,7 +65,7 @@ impl Release {
         } else if is_local {
             eprintln!(
                 "warning: each replica has its own copy of that database, so it repeats the release command when it starts, and \
-                 loses the data when it is updated or moved; to keep the data, list the file in `keep_files` in quorate.toml"
+                 loses the data when it is updated or moved; to keep the data, pass --keep-files, or use a `VOLUME` with a Dockerfile"
             );
         }
         Ok(())

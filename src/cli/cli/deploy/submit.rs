@@ -94,6 +94,7 @@ async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientEr
 /// The draft's spec, with what it inherits from the running agent.
 pub(super) fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
     let mut spec = draft.spec.clone();
+    spec.inherit_files(&agent.spec);
     // The maximum of an autoscaled agent is not a number of replicas to keep.
     if !draft.sets_replicas && spec.autoscale.is_some() == agent.spec.autoscale.is_some() {
         spec.replicas = agent

@@ -12,7 +12,7 @@ use crate::{
 pub struct ProjectArgs {
     /// Project name [default: all projects]
     name: Option<Name>,
-    /// Run the project on this engine from now on; its volumes are not copied
+    /// Run the project on this engine from now on; its saved volumes follow it
     #[arg(long, value_name = "ENGINE", requires = "name")]
     move_to: Option<Name>,
     /// Forget the engine of a project whose agents were removed; its volumes are not deleted
@@ -24,7 +24,7 @@ pub struct ProjectArgs {
 
 impl Row for (&String, &ProjectHome) {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["NAME", "ENGINE", "VOLUMES", "NETWORK"]
+        vec!["NAME", "ENGINE", "VOLUMES", "NETWORK", "SAVED"]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
@@ -35,8 +35,14 @@ impl Row for (&String, &ProjectHome) {
             home.engine.to_string(),
             volumes.into(),
             home.network.clone(),
+            saved(home).unwrap_or_else(|| "-".into()),
         ]
     }
+}
+
+/// The agents whose volumes follow the project.
+fn saved(home: &ProjectHome) -> Option<String> {
+    (!home.saved.is_empty()).then(|| Vec::from_iter(home.saved.iter().map(Name::as_str)).join(", "))
 }
 
 pub(super) async fn run(context: &Context, args: ProjectArgs) -> Result<(), CliError> {
@@ -55,10 +61,21 @@ pub(super) async fn run(context: &Context, args: ProjectArgs) -> Result<(), CliE
         (None, false) if args.forget => format!("project {name} was forgotten"),
         (None, false) => return output.rows(&Vec::from_iter(&list.projects), &list),
     };
-    if let Some(ProjectHome { engine, network, .. }) = list.projects.values().find(|home| home.has_volumes) {
+    if let Some(home) = list.projects.values().find(|home| home.has_volumes) {
+        let result = match saved(home) {
+            _ if args.forget && !home.incarnations.is_empty() => {
+                "The project has moved before, so a new project of its name will not find the newest ones."
+                    .to_owned()
+            }
+            Some(agents) if !args.forget => format!(
+                "The saved volumes of {agents} are restored from their last saves. Any others start empty unless you have copied them."
+            ),
+            _ => "None is saved now. On another engine, each starts from an earlier save if it has one, or else empty unless you have copied it."
+                .to_owned(),
+        };
         let warning = format!(
-            "The volumes {network}.* stay on engine {engine}. On another engine, the project starts with empty volumes unless you \
-             have copied them."
+            "The volumes {}.* stay on engine {}. {result}",
+            home.network, home.engine
         );
         args.confirm.warn(&warning).await?;
     }

@@ -169,14 +169,14 @@ impl ComposeOptions {
             && !cluster.agents.values().any(|spec| has_volumes(spec))
         {
             eprintln!(
-                "note: the project has volumes, so it stays on one engine even if that fails; an admin can see which with \
+                "note: the project has volumes, so it waits for its engine if that fails, until it is moved; an admin can see it with \
                  `quorate pool projects`"
             );
         } else if !cluster.agents.values().any(|spec| keeps_image_volumes(spec))
             && prepared.agents.iter().any(|(spec, ..)| keeps_image_volumes(spec))
         {
             eprintln!(
-                "note: if an image has a VOLUME, the project stays on one engine even if that fails; an admin can see which \
+                "note: if an image has a VOLUME, the project waits for its engine if that fails, until it is moved; an admin can see it \
                  with `quorate pool projects`"
             );
         }

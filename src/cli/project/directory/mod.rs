@@ -55,7 +55,7 @@ pub(crate) struct Settings {
     pub build: Option<Build>,
     pub dockerfile: Option<recipe::Setting>,
     pub include: Vec<String>,
-    /// The files beside the code that are kept in the state directory, in place of those that are inferred.
+    /// The paths beside the code that later deploys never replace.
     pub keep_files: Option<Vec<String>>,
     /// The Python version to install dependencies for.
     pub python: Option<String>,

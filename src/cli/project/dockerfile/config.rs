@@ -214,10 +214,7 @@ impl ImageConfig {
                     ),
                 ));
             } else {
-                let note = format!(
-                    "{path}, which is kept on one engine even if that fails (an admin can see which with `quorate pool projects`)"
-                );
-                draft.inferred.push(("volume", note));
+                draft.inferred.push(("volume", path.to_owned()));
                 Mount::unnamed_volume(&spec.name, path)
             };
             let own = || Box::new(ContainerSpec::of_project(project.clone()));

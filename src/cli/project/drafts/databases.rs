@@ -1,5 +1,6 @@
 //! Finds the SQLite databases that a project's source code names, so that they can be kept in a state directory.
 //!
+//! It serves only the agents that cannot have `files` yet, and those for which version 0.3 has inferred a database.
 //! This guesses from string literals. A wrong guess leaves an unused link, and a database that is missed is reported by the next update.
 
 use std::path::{Path, PathBuf};

@@ -1,6 +1,8 @@
 //! The specs of a project's agents and of its release command, before they are sent to the cluster.
 
 pub(crate) mod databases;
+pub(crate) mod env_files;
+pub(crate) mod files;
 pub(crate) mod notices;
 pub(crate) mod plan;
 pub(crate) mod release;
@@ -21,6 +23,9 @@ use crate::{
 
 /// The label that names the repository or the directory that an agent was deployed from.
 pub(crate) const SOURCE_LABEL: &str = "quorate.source";
+
+/// The label that agents share if they are deployed together. Its value is the name of the first one.
+pub(crate) const DEPLOYMENT_LABEL: &str = "quorate.deployment";
 
 /// The fields that the further processes of a `Procfile` do not inherit.
 const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_after_seconds progress_seconds checkpoint \

@@ -193,8 +193,13 @@ pub(crate) fn about_disconnect_policy(spec: &AgentSpec) {
     {
         eprintln!(
             "agent {} is exclusive, so it stops while the managers have no quorum; if it is stateless, deploy it with \
-             --at-least-once to keep it serving",
-            spec.name
+             --at-least-once{} to keep it serving",
+            spec.name,
+            if spec.keeps_files() {
+                " --keep-files=false"
+            } else {
+                ""
+            }
         );
     }
 }

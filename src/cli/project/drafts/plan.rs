@@ -41,6 +41,11 @@ impl Plan {
                         escaped(&first.spec.kept_files().join(", ")),
                         first.spec.name
                     );
+                } else if first.spec.keeps_code() {
+                    eprintln!(
+                        "agent {} keeps its own files, and does not see those of agent {}",
+                        draft.spec.name, first.spec.name
+                    );
                 }
                 others.push((draft, dependencies.clone()));
             }

@@ -10,12 +10,14 @@ use crate::{
 /// Runs its arguments, and then prints whether they have changed a database in the working directory, if it can tell. `KEPT` stands for
 /// the expressions that leave out volumes, which the agents see too, and `FILES` for the kept files.
 ///
-/// A kept file counts as changed if it exists: the bundle's version may be migrated already, while the agent's is not.
+/// A kept file counts as changed if it exists, and so does any database if the agent `KEEPS_CODE`: the bundle's version may be migrated
+/// already, while the agent's is not.
 const WATCH_DATABASES: &str = r#"sums() { find "$(pwd -P)" -maxdepth 4 \( -path /proc -o -path /sys KEPT\) -prune -o -type f -size +0 \( -name '*.db' -o -name '*.sqlite*' \) -exec md5sum {} + 2>/dev/null; }
 before=$(sums)
 "$@" || exit
 command -v find >/dev/null && command -v md5sum >/dev/null || exit 0
 [ "$before" = "$(sums)" ] && changed=no || changed=a
+if KEEPS_CODE && [ -n "$before" ]; then changed=a; fi
 for file in FILES; do [ -s "$QUORATE_CODE_DIR/$file" ] && changed=a; done
 echo "quorate: the release command changed $changed database file""#;
 pub(crate) const REPORT: &str = "quorate: the release command changed ";
@@ -60,6 +62,7 @@ impl Release {
             kind: AgentKind::Job,
             restart: RestartPolicy::Never,
             on_disconnect: DisconnectPolicy::Exclusive,
+            files: None,
             ..first.companion("release", &command)?.spec
         };
         let mounts = job.container.iter().flat_map(|container| &container.mounts);
@@ -67,7 +70,12 @@ impl Release {
         let words = volumes.flat_map(|one| ["-o", "-path", one.target.trim_end_matches('/')]);
         let kept = shlex::try_join(words).unwrap_or_default() + " ";
         let files = command_line(first.spec.kept_files());
-        let script = WATCH_DATABASES.replace("KEPT", &kept);
+        let script = WATCH_DATABASES
+            .replace(
+                "KEEPS_CODE",
+                &(first.spec.keeps_code() && !first.sets_variable("DATABASE_URL")).to_string(),
+            )
+            .replace("KEPT", &kept);
         let (start, end) = script.rsplit_once("FILES").unwrap_or_default();
         wrap(&mut job, &format!("{start}{files}{end}"), "sh");
         let line = command_line(&command.words);

@@ -69,6 +69,8 @@ struct PoolProgress {
     swept: Instant,
     /// The engines that were too busy for the current sweep.
     unswept: BTreeSet<EngineId>,
+    /// Since when its project could move to another engine.
+    stranded_since: Option<Instant>,
 }
 
 /// The decisions about one pool that may take a look at every container or agent.
@@ -119,6 +121,7 @@ pub(in crate::control) async fn run<R: StateHandle>(
                 None if has_engine_again(&state, pool) => Some(PoolStep::Trouble(None)),
                 None => tended.grow(&state, pool, plan.growth, plan.uncovered),
             });
+            own.extend(tended.fail_over(&state, pool));
             steps.extend(own.into_iter().map(|step| (pool.id, step)));
         }
         drop(state);
@@ -219,6 +222,7 @@ impl Default for PoolProgress {
             grows_from: Instant::now(),
             swept: Instant::now(),
             unswept: BTreeSet::new(),
+            stranded_since: None,
         }
     }
 }
@@ -231,6 +235,13 @@ impl PoolProgress {
             Ok(()) => seen.started = seen.started.or(Some(Instant::now())),
             Err(why) => seen.failure = Some(why),
         }
+    }
+
+    /// Moves a project that has waited long enough for the engine with its volumes.
+    fn fail_over(&mut self, state: &State, pool: &Pool) -> Option<PoolStep> {
+        let since = self.stranded_since.take().unwrap_or_else(Instant::now);
+        let (engine, delay) = state.failover_of(pool)?;
+        (self.stranded_since.insert(since).elapsed() >= delay).then_some(PoolStep::FailOver(engine))
     }
 
     /// What is to be said of the containers that a pool has. What engines have to do for them is begun.

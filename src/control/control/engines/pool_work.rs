@@ -188,17 +188,14 @@ async fn carry_out(
                     return Ok(Some(PoolStep::ClaimVolumes(number)));
                 }
             }
-            let (name, home) = (pool.member_name(number), state.project_home(pool));
-            let network = home.map(|home| home.network.as_str());
-            if !engine
-                .create(pool, &name, &image, login.as_ref(), network)
-                .await?
-            {
+            let (name, site) = (pool.member_name(number), state.project_site(pool, number));
+            if !engine.create(pool, &name, &image, login.as_ref(), &site).await? {
                 return Ok(None);
             }
             if !pool.members.get(&number).is_some_and(|one| one.is_prepared) {
                 let read = |id| read_bundle.content(state, id);
-                engine.equip(pool, &name, network, &read, turn).await?;
+                let present = engine.provide(&image, login.as_ref()).await?;
+                engine.equip(pool, &name, &present, &site, &read, turn).await?;
                 engine
                     .install(pool, &name, &image, login.as_ref(), program)
                     .await?;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     engine::connection::calls::Connection,
-    model::{ContainerSpec, ENTRY_POINT_FILE, EntryPoint, SECRETS_LINK, text::sanitize},
+    model::{ContainerSpec, ENTRY_POINT_FILE, EntryPoint, IMAGE_VOLUMES_FILE, SECRETS_LINK, text::sanitize},
 };
 
 /// Where the binary is. Adoption replaces this file with its own copy.
@@ -52,6 +52,13 @@ pub(in crate::engine) async fn install(
         ENTRY_POINT_FILE,
         serde_json::json!(entry_point).to_string().as_bytes(),
     )?;
+    if settings.is_some() {
+        let volumes = Vec::from_iter(config.volumes.unwrap_or_default().into_keys());
+        upload.file(
+            IMAGE_VOLUMES_FILE,
+            serde_json::json!(volumes).to_string().as_bytes(),
+        )?;
+    }
     let inside = RunningContainer {
         connection: connection.clone(),
         container: container.to_owned(),

@@ -1,7 +1,7 @@
 //! Adopts a running container: copies the runner binary into it, starts the runner, and verifies which container a runner is in.
 
 pub mod adopt;
-mod archive;
+pub(super) mod archive;
 pub(super) mod holder;
 pub(super) mod inside;
 mod install_dir;

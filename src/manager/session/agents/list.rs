@@ -12,7 +12,8 @@ use crate::{
         AgentId, ContainerId, Generation, InputKey, InputValue, ObjectKind, Placement, PlacementId, Revision,
         Tables,
         session::{
-            Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES, UseCounts,
+            Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES, SAVES_VERSION,
+            UseCounts,
         },
     },
     security::{Keyring, SecurityError},
@@ -34,6 +35,8 @@ const INPUT_TABLES: Tables = Tables::of(&[ObjectKind::Config, ObjectKind::Secret
 pub(in crate::session) struct Lists {
     /// Whether the runner understands [`FromManager::DesiredChanges`].
     takes_changes: bool,
+    /// The same for [`FromManager::CarryOver`].
+    carries_files: bool,
     /// The list that was begun last.
     told: BTreeMap<PlacementId, Assignment>,
     /// `None` before the first list.
@@ -79,6 +82,7 @@ impl Lists {
     pub(in crate::session) fn new(version: u16) -> Self {
         Self {
             takes_changes: version >= CHANGES_VERSION,
+            carries_files: version >= SAVES_VERSION,
             ..Self::default()
         }
     }
@@ -131,6 +135,16 @@ impl Lists {
                 .into_iter()
                 .filter_map(|key| self.news(state, key, keyring)),
         );
+        let stopping = placements
+            .iter()
+            .filter(|one| self.carries_files && !state.shall_run(one));
+        ahead.extend(stopping.filter_map(|one| {
+            let files = Box::new(state.carried_files(one)?);
+            Some(FromManager::CarryOver {
+                placement: one.id,
+                files,
+            })
+        }));
         ahead.extend(self.new_checkpoints(state, &ids, &new));
         ahead.extend(self.new_prefetches(&ids, &placements, basis.takes_prefetches));
 

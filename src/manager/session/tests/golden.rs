@@ -110,6 +110,7 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::DesiredChanges { .. } => "desired-changes",
         FromManager::Managers { .. } => "managers",
         FromManager::Telemetry(_) => "telemetry",
+        FromManager::CarryOver { .. } => "carry-over",
     }
 }
 
@@ -272,6 +273,10 @@ fn frames_of_managers_stay_as_they_were_written() {
             agent_endpoint: Some("http://b".into()),
             attributes: vec![("c".into(), "d".into())],
         })),
+        FromManager::CarryOver {
+            placement: PlacementId(3),
+            files: Box::default(),
+        },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));
     stays("session/tests/golden/from_manager.txt", named);

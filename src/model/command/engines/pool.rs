@@ -58,7 +58,7 @@ pub enum PoolCommand {
     },
     /// Deletes an image pool. It is rejected if an agent needs it.
     DeleteUnused(PoolId),
-    /// Moves a project to another engine without its volumes, or forgets the engine of a project that has no containers.
+    /// Moves a project to another engine, or forgets the engine of a project that has no containers.
     MoveProject {
         /// The project.
         project: Name,
@@ -71,6 +71,10 @@ impl PoolCommand {
     /// See [`Command::since`](crate::command::Command::since).
     pub(in crate::command) fn since(&self) -> u16 {
         match self {
+            Self::Step {
+                step: PoolStep::FailOver(_),
+                ..
+            } => 4,
             Self::Create { spec, .. } | Self::Update { spec, .. } if spec.shm_bytes > 0 => 3,
             Self::SetImagePolicy { policy, .. } if policy.needs_v3() => 3,
             Self::MoveProject { .. }
@@ -139,4 +143,6 @@ pub enum PoolStep {
     Prepared(u64),
     /// The image of a container that is about to be created has volumes, which tie its project to one engine.
     ClaimVolumes(u64),
+    /// The pool's project has waited long enough for its engine, and moves to this one.
+    FailOver(EngineId),
 }

@@ -28,6 +28,7 @@ impl AgentSpec {
         self.may_overlap()
             && self.takes_gateway_calls()
             && self.checkpoint.is_none()
+            && !self.keeps_files()
             && !self.keyed
             && self.drain_seconds != Some(0)
     }

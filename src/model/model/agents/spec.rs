@@ -10,8 +10,9 @@ use utoipa::{
 
 use crate::model::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, ContainerSpec,
-    Dependency, DisconnectPolicy, Expose, Handover, HealthCheck, Injection, InputKey, Labels, LocalApi, Name,
-    OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy, UploadedImage,
+    Dependency, DisconnectPolicy, Expose, FilesPolicy, Handover, HealthCheck, Injection, InputKey, Labels,
+    LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
+    UploadedImage,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
@@ -202,6 +203,10 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 32)]
     pub depends_on: Vec<Dependency>,
+    /// Keeps the files that the program writes. `quorate deploy` sets this field for a new service with one replica. An update or a
+    /// rollback that omits it leaves it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Box<FilesPolicy>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -258,7 +263,8 @@ named!(
         "drain_seconds",
         "retry",
         "container",
-        "depends_on"
+        "depends_on",
+        "files"
     ]
 );
 
@@ -292,6 +298,9 @@ impl AgentSpec {
         #[cfg(feature = "planted")]
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
+        }
+        if self.files.is_some() {
+            return 4;
         }
         if self.has_writable_code() || self.is_released() || self.has_exact_image() {
             return 3;
@@ -368,12 +377,14 @@ impl AgentSpec {
             autoscale: self.autoscale,
             expose: self.expose.clone(),
             bundles: self.bundles.clone(),
+            files: self.files.clone(),
             ..other.clone()
         };
         *self == but_for_policies
             && self.bundle_ids().eq(other.bundle_ids())
             && self.has_writable_code() == other.has_writable_code()
             && self.kept_files() == other.kept_files()
+            && self.saved_scope() == other.saved_scope()
             && self.has_state_dir() == other.has_state_dir()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.

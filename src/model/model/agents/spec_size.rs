@@ -37,7 +37,12 @@ impl AgentSpec {
             .iter()
             .flat_map(|check| check.command.iter().chain(&check.path));
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
+        let excluded = self
+            .files
+            .iter()
+            .flat_map(|files| files.exclude.iter().chain(&files.exclude_volumes));
         args + env
+            + excluded.map(|one| text(one)).sum::<u64>()
             + self.container.as_ref().map_or(0, |one| one.json().len() as u64)
             + self.depends_on.iter().map(|one| text(&one.agent)).sum::<u64>()
             + self.exact_image_bytes()

@@ -159,6 +159,7 @@ impl AgentSpec {
     }
 
     fn check_checkpoint(&self) -> Result<(), SpecError> {
+        self.check_files()?;
         let policy = self.checkpoint.unwrap_or_default();
         rule(
             !policy.directory || self.handover == Handover::Cold,

@@ -5,4 +5,5 @@ pub(super) mod blob;
 pub(super) mod blob_owner;
 pub(super) mod checkpoint;
 pub mod digest;
+pub(super) mod files;
 pub mod save;

@@ -16,10 +16,10 @@ pub use super::list_changes::ListChanges;
 pub use super::use_counts::UseCounts;
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
-    AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, ExportReport, Generation, HostInfo,
-    IncarnationClaim, InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name, PeerInfo, PlacementId,
-    PlacementRole, ReplicaId, Resources, Revision, RunnerTelemetry, Sample, StreamTicket, TailChunk,
-    Versions, encoding::named::named,
+    AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, ExportReport, FilesPolicy,
+    Generation, HostInfo, IncarnationClaim, InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name,
+    PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision, RunnerTelemetry, Sample,
+    StreamTicket, TailChunk, Versions, encoding::named::named,
 };
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
@@ -359,6 +359,13 @@ pub enum FromManager {
     /// The settings for the export of logs and traces have changed. If a session's first list comes before any such frame, the
     /// export is off.
     Telemetry(Arc<RunnerTelemetry>),
+    /// The successor of a placement keeps files, so the placement must save its own before it ends. It precedes the list that stops
+    /// the placement. Since [`SAVES_VERSION`].
+    #[doc(hidden)]
+    CarryOver {
+        placement: PlacementId,
+        files: Box<FilesPolicy>,
+    },
 }
 
 /// A placement that a container shall have.

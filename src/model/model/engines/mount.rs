@@ -89,6 +89,23 @@ impl Mount {
         }
     }
 
+    /// Its name, or `AGENT-*` for an unnamed volume. A project records the volumes of an image under that key, because only the engine
+    /// knows their paths.
+    #[doc(hidden)]
+    pub fn volume_key(&self) -> String {
+        match self.source.rsplit_once('-') {
+            Some((agent, _)) if Self::unnamed_volume(agent, &self.target).source == self.source => {
+                Self::unnamed_key(agent)
+            }
+            _ => self.source.clone(),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn unnamed_key(agent: &str) -> String {
+        format!("{agent}-*")
+    }
+
     /// Whether a path is one of [`Self::DISPOSABLE`]. An unnamed volume there is not kept, because it would hide the files of the
     /// next image.
     #[doc(hidden)]

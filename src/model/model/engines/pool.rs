@@ -176,14 +176,17 @@ pub struct PoolMember {
     /// Whether it died with unsaved state directories, so that it is renamed instead of removed.
     #[serde(default)]
     pub has_unsaved: bool,
-    /// Whether it was created but not started, because an earlier container of its agent had its published port.
+    /// Whether it was created but not started, because an earlier container of its agent had its published port or its address.
     #[serde(default)]
     pub is_prepared: bool,
+    /// The number of its fixed address on its project's network, or 0.
+    #[serde(default)]
+    pub address: u8,
 }
 
 named!(
     PoolMember,
-    omit & ["leaving", "outdated", "has_unsaved", "is_prepared"]
+    omit & ["leaving", "outdated", "has_unsaved", "is_prepared", "address"]
 );
 
 /// A pool in the registry.

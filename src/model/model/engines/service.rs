@@ -13,7 +13,8 @@ use utoipa::ToSchema;
 
 use super::pool::is_zero;
 use crate::model::{
-    AgentSpec, BundleId, Container, Grant, Mount, Name, NetworkName, PoolSpec, SpecError,
+    AgentKind, AgentSpec, BundleId, Container, Grant, Handover, Mount, Name, NetworkName, PoolSpec,
+    SpecError,
     agents::spec_validation::{bounded, line, mount_target, rule, within},
     encoding::named::named,
 };
@@ -163,6 +164,19 @@ impl ContainerSpec {
             .any(|one| path == std::path::Path::new(&one.target))
     }
 
+    /// The project's volumes for the `VOLUME` paths of an agent's image.
+    #[doc(hidden)]
+    pub fn image_volumes(&self, agent: &str, paths: impl IntoIterator<Item = String>) -> Vec<Mount> {
+        BTreeSet::from_iter(paths)
+            .iter()
+            .filter(|path| {
+                self.keeps_image_volumes && !self.has_mount_at(path) && !Mount::is_disposable(path)
+            })
+            .take(MAX_CONTAINER_ENTRIES)
+            .map(|path| Mount::unnamed_volume(agent, path))
+            .collect()
+    }
+
     #[doc(hidden)]
     pub fn has_exclusive_mount(&self) -> bool {
         self.mounts.iter().any(|one| one.exclusive)
@@ -297,6 +311,8 @@ impl AgentSpec {
             .as_ref()?
             .json()
             .into_iter()
+            // An earlier container may have a runner that cannot save volumes.
+            .chain(self.keeps_files().then_some(1))
             .fold(0xcbf2_9ce4_8422_2325, step);
         Some(format!("{}:{hash:016x}", self.name))
     }
@@ -307,6 +323,14 @@ impl AgentSpec {
         self.container
             .as_ref()
             .is_some_and(|one| one.host_ports().next().is_some())
+    }
+
+    /// Whether each of its containers takes over the address of the one before. Proxies such as nginx resolve a name only once.
+    #[doc(hidden)]
+    pub fn keeps_address(&self) -> bool {
+        self.container.as_ref().is_some_and(|one| !one.aliases.is_empty())
+            && (self.replicas, self.kind, self.handover) == (1, AgentKind::Service, Handover::Cold)
+            && !self.serves_beside_successor()
     }
 
     pub(in crate::model) fn check_container(&self) -> Result<(), SpecError> {

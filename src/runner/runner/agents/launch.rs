@@ -1,6 +1,10 @@
 //! How a placement gets a process: it is started or taken up. [`super::lifecycle`] stays with it from there.
 
-use std::{process::ExitStatus, sync::atomic::Ordering, time::Duration};
+use std::{
+    process::ExitStatus,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -13,6 +17,7 @@ use super::{
 };
 use crate::runner::{
     blocking,
+    kept::volumes,
     process::{
         exec,
         handle::Process,
@@ -52,23 +57,34 @@ impl Actor {
         let Some(keep) = self.is_directory_current(order).await else {
             return ProcessEnd::Ordered;
         };
+        let (services, home, spec) = (self.context.facilities.clone(), self.home(), order.spec.clone());
+        let prepared = blocking(move || {
+            volumes::cancel_restores(&spec)
+                .map_err(|error| format!("cannot prepare its volumes: {error}"))?;
+            services.separation.prepare(&home, spec.user.as_deref())
+        });
+        let owner = match prepared.await {
+            Ok(place) => place.confinement.user,
+            Err(why) => return ProcessEnd::not_started(why),
+        };
+        if let Err(error) = self.checkpoint.give_to(owner).await {
+            return ProcessEnd::not_started(format!(
+                "cannot give the agent access to its checkpoint: {error}"
+            ));
+        }
+        if let Err(end) = Box::pin(self.restore_directory(order, keep, owner)).await {
+            return end;
+        }
+        if let Err(why) = self.seed_kept_files(order, owner).await {
+            return ProcessEnd::not_started(why);
+        }
+        // This looks for the program, which may be among the restored files.
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
         let (setup, listener, launch, wiring) =
             match blocking(move || Setup::fresh(&context, who, &asked, restarts)).await {
                 Ok(ready) => ready,
                 Err(words) => return ProcessEnd::not_started(words),
             };
-        if let Err(error) = self.checkpoint.give_to(setup.files.owner).await {
-            return ProcessEnd::not_started(format!(
-                "cannot give the agent access to its checkpoint: {error}"
-            ));
-        }
-        if let Err(end) = Box::pin(self.restore_directory(order, keep, setup.files.owner)).await {
-            return end;
-        }
-        if let Err(why) = self.seed_kept_files(order, setup.files.owner).await {
-            return ProcessEnd::not_started(why);
-        }
         match self.context.facilities.spawner.spawn(launch, wiring).await {
             Ok(process) => {
                 Lifecycle {
@@ -90,7 +106,15 @@ impl Actor {
     /// # Errors
     /// Why not, for a person to act on.
     pub(super) async fn try_start(&self, order: &DesiredPlacement) -> Result<(), String> {
-        let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
+        let (context, who, mut asked) = (self.context.clone(), self.who(order), order.clone());
+        // Kept files arrive only after the cutover, so the bundle stands in for them.
+        if order.spec.keeps_files() {
+            let spec = Arc::make_mut(&mut asked.spec);
+            spec.files = None;
+            spec.bundles
+                .iter_mut()
+                .for_each(|bundles| bundles.writable = false);
+        }
         let tried = blocking(move || Setup::ready(&context, who, &asked, 0).map(drop)).await;
         self.context.facilities.clone().take_back(self.id).await;
         tried

@@ -251,16 +251,12 @@ impl AgentApi {
     }
 
     async fn read_checkpoint(&self) -> Result<Response, Problem> {
-        let provided = self.checkpoint.provide().await;
+        let provided = self.checkpoint.read().await;
         let provided = provided
             .map_err(|why| Problem::new(Code::NoSession, format!("the checkpoint is unavailable: {why}")))?;
-        let (latest, file) =
+        let (version, file, bytes) =
             provided.ok_or_else(|| Problem::new(Code::NotFound, "this replica has no checkpoint"))?;
-        Ok((
-            [(header::ETAG, etag(latest.version))],
-            http::body::of_file(file, latest.blob.bytes),
-        )
-            .into_response())
+        Ok(([(header::ETAG, etag(version))], http::body::of_file(file, bytes)).into_response())
     }
 
     async fn save_checkpoint(&self, request: &Request<()>, body: Body) -> Result<Response, Problem> {
@@ -283,16 +279,12 @@ impl AgentApi {
             Blob::check_size(announced).map_err(|why| Problem::new(Code::TooLarge, why))?;
         }
         self.settle(CheckpointReason::Periodic);
-        let saved = self
+        let version = self
             .checkpoint
             .save(epoch, &condition, body.into_data_stream())
             .await?;
         self.signs.send_modify(|signs| signs.checkpoints += 1);
-        Ok((
-            [(header::ETAG, etag(saved.version))],
-            Json(json!({"version": saved.version})),
-        )
-            .into_response())
+        Ok(([(header::ETAG, etag(version))], Json(json!({"version": version}))).into_response())
     }
 
     fn describe(&self) -> Response {

@@ -36,8 +36,8 @@ use super::{
 use crate::{
     backoff::Backoff,
     model::{
-        AgentSpec, AgentState, Checkpoint, DisconnectPolicy, Generation, PlacementId, ReplicaId, Revision,
-        session::PlacementReport,
+        AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, PlacementId, ReplicaId,
+        Revision, session::PlacementReport,
     },
     runner::{
         blocking,
@@ -92,6 +92,8 @@ pub(in crate::runner) struct DesiredPlacement {
     pub inputs: Inputs,
     /// The latest checkpoint that the managers have announced.
     pub checkpoint: Option<Checkpoint>,
+    /// The policy with which it saves its files at its end, if only its successor keeps them.
+    pub carried: Option<Box<FilesPolicy>>,
 }
 
 impl DesiredPlacement {
@@ -204,8 +206,11 @@ impl Actor {
             .get(&self.id)
             .is_some_and(|known| known.epoch == order.epoch && known.state.is_terminal());
         if !ended {
+            let Some(saved) = Box::pin(self.carry_over(order)).await else {
+                return;
+            };
             let words = self
-                .save_before_leaving(order, "stopped as requested".into(), 0)
+                .save_before_leaving(&saved, "stopped as requested".into(), 0)
                 .await;
             self.context.facilities.export.flushed(LAST_OUTPUT).await;
             self.report(order, AgentState::Stopped, words, 0);

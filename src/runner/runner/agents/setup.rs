@@ -2,7 +2,7 @@
 //!
 //! A process that is taken up gets the same again from its record, and nothing that it has is changed.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, os::unix::fs::symlink, sync::Arc};
 
 use super::{
     context::AgentContext, dirs::passable, free_port, inputs::InputFiles, local_api,
@@ -10,10 +10,11 @@ use super::{
 };
 use crate::{
     http::Listener,
-    model::{AgentSpec, OutputPolicy},
+    model::{AgentSpec, FILES_NOTE, OutputPolicy},
     runner::{
         checkpoints::checkpoint,
         isolation::{account::Account, gpus},
+        kept::{self, layout, local_checkpoint},
         liveness::boot_instant::BootInstant,
         process::{
             handle::{Launch, Wiring},
@@ -36,6 +37,8 @@ pub(in crate::runner) struct Setup {
     pub files: InputFiles,
     /// Where its output may be dropped.
     pub dropped: Option<Dropped>,
+    /// The clauses about its kept files in the replica's reason.
+    notes: Vec<String>,
 }
 
 impl Setup {
@@ -107,7 +110,7 @@ impl Setup {
         mut record: Record,
     ) -> Result<(Self, Listener), String> {
         let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);
-        let place = facilities
+        let mut place = facilities
             .separation
             .prepare(&facilities.dirs.home(id), spec.user.as_deref())?;
         record.own_user = place.own_user;
@@ -123,12 +126,24 @@ impl Setup {
         let mut env = files.variables(spec, &order.inputs);
         env.extend(api);
         env.push(proxy::prepare(&files.dir, files.owner).map_err(failed)?);
-        let saved = facilities.dirs.home(id).join(checkpoint::FILE);
+        let (home, kept_dir) = (facilities.dirs.home(id), facilities.state.files(who.replica));
+        let saved = match spec.keeps_files() && !spec.has_state_dir() {
+            true => kept_dir.join(local_checkpoint::FILE),
+            false => home.join(checkpoint::FILE),
+        };
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
-        let mut state_dir = PathBuf::new();
-        if spec.has_state_dir() {
-            state_dir = facilities.state.path(&facilities.dirs.home(id), who.replica);
-            env.push(("QUORATE_STATE_DIR".into(), state_dir.clone().into()));
+        let state_dir = facilities.state.path(&home, who.replica);
+        env.extend(
+            spec.has_state_dir()
+                .then(|| ("QUORATE_STATE_DIR".into(), state_dir.clone().into())),
+        );
+        let mut registered_home = place.dir.clone();
+        if spec.keeps_home() {
+            // A user is unregistered by the placement that has its home, so that path stays in the placement's directory.
+            (place.dir, registered_home) = (kept_dir.join(kept::HOME), home.join(kept::HOME));
+            if !registered_home.is_symlink() {
+                symlink(&place.dir, &registered_home).map_err(failed)?;
+            }
         }
         if !record.gpus.is_empty() {
             env.extend(
@@ -146,7 +161,7 @@ impl Setup {
             env.insert(0, ("HOME".into(), home.into()));
         }
         if let Some((users, user)) = facilities.users.zip(place.own_user) {
-            users.add(user, &place.dir);
+            users.add(user, &registered_home);
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
         if is_told_port(spec) && launch.variable(PORT).is_none() {
@@ -162,7 +177,6 @@ impl Setup {
             launch.env.extend([("QUORATE_EXPOSE".into(), "keys".into())]);
         }
         facilities.export.add_variables(&labels(who, order), &mut launch);
-        let home = facilities.dirs.home(id);
         facilities
             .bundles
             .configure(spec, &home, &state_dir, files.owner, &mut launch)?;
@@ -177,12 +191,28 @@ impl Setup {
                 .cgroups
                 .limit(id, spec.resources, record.own_user.is_some(), &files.dir);
         launch.fence = order.is_exclusive().then(|| context.lease.fence().clone());
+        let mut notes = Vec::from_iter(
+            spec.keeps_code()
+                .then(|| layout::notes(&kept_dir))
+                .into_iter()
+                .flatten(),
+        );
+        if spec.keeps_home()
+            && launch
+                .variable("HOME")
+                .is_none_or(|home| *home != *kept_dir.join(kept::HOME))
+        {
+            notes.push(format!(
+                "{FILES_NOTE}$HOME is not kept, because the runner did not create it"
+            ));
+        }
         let drops = spec.output == OutputPolicy::Drop;
         Ok((
             Self {
                 record,
                 launch: Arc::new(launch),
                 files,
+                notes,
                 dropped: drops.then(|| Dropped::from_now(facilities.dirs.log(id))),
             },
             listener,
@@ -197,7 +227,11 @@ impl Setup {
         let inputs = inputs
             .iter()
             .map(|(key, version)| format!("{key} at version {version}"));
-        limit.into_iter().chain(gpus).chain(inputs)
+        limit
+            .into_iter()
+            .chain(gpus)
+            .chain(self.notes.clone())
+            .chain(inputs)
     }
 }
 

@@ -17,7 +17,7 @@ use super::{
     record::{PreviousProcess, Record},
 };
 use crate::{
-    model::{BundleId, ContainerId, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
+    model::{BundleId, ContainerId, FilesPolicy, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
     runner::{
         blocking,
         bundles::provide::prefetch,
@@ -39,6 +39,8 @@ pub(in crate::runner) struct Supervisor {
     left: BTreeMap<PlacementId, Option<PreviousProcess>>,
     /// The tasks that fetch and hold the bundles of placements' successors.
     prefetches: BTreeMap<PlacementId, AbortOnDropHandle<()>>,
+    /// The placements that save their files for their successors.
+    carried: BTreeMap<PlacementId, Box<FilesPolicy>>,
     /// The newest list that was taken.
     revision: Revision,
     _review: AbortOnDropHandle<()>,
@@ -90,6 +92,7 @@ impl Supervisor {
             placements: BTreeMap::new(),
             ending: Vec::new(),
             prefetches: BTreeMap::new(),
+            carried: BTreeMap::new(),
             revision: 0,
         }
     }
@@ -138,6 +141,7 @@ impl Supervisor {
         for one in changed {
             self.order(one);
         }
+        self.carried.retain(|id, _| self.placements.contains_key(id));
         self.prefetches.retain(|id, _| self.placements.contains_key(id));
         let services = self.context.facilities.clone();
         if services.bundles.may_shrink() {
@@ -179,6 +183,11 @@ impl Supervisor {
         self.prefetches.insert(placement, AbortOnDropHandle::new(task));
     }
 
+    /// Makes a placement that the next list stops save its files for its successor.
+    pub(in crate::runner) fn carry_over(&mut self, placement: PlacementId, files: Box<FilesPolicy>) {
+        self.carried.insert(placement, files);
+    }
+
     fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
         let want = match (assignment.role, spec.handover) {
             _ if !assignment.run => TargetState::Stop,
@@ -193,6 +202,7 @@ impl Supervisor {
             spec,
             inputs,
             checkpoint,
+            carried: self.carried.get(&assignment.placement).cloned(),
         };
         let (id, replica) = (assignment.placement, assignment.replica);
         if let Some(held) = self.placements.get(&id) {
@@ -215,6 +225,7 @@ impl Supervisor {
             replica,
             checkpoint: Arc::new(CheckpointFile::new(
                 id,
+                replica,
                 self.context.facilities.clone(),
                 receiver.clone(),
             )),

@@ -1,4 +1,4 @@
-//! A placement's own, writable copy of its code.
+//! A placement's own, writable copy of its code, for an agent that does not keep its files.
 //!
 //! The copy is made in a directory that only the runner can enter, and is given to the agent's user when it is complete. It
 //! lasts as long as the placement, or until the machine restarts, because nothing here is synced.
@@ -6,18 +6,31 @@
 use std::{
     fs::{self, DirBuilder, Permissions},
     io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink},
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink},
     path::{Path, PathBuf},
 };
 
 use super::kept_files::KeptFiles;
 use crate::{
     machine::boot_id,
-    runner::{agents::removal, isolation::account::Account},
+    runner::{agents::removal, checkpoints::ownership::give, isolation::account::Account},
 };
 
-/// Larger files, such as models, are shared with the bundle and stay read-only. So are the files in `node_modules`.
+/// Larger files, such as models, are shared with the bundle and stay read-only. So are the files in [`PACKAGES`].
 const LARGEST_COPIED: u64 = 32 << 20;
+pub(in crate::runner) const PACKAGES: &str = "node_modules";
+
+const COPY: &str = "code";
+
+/// `quorate deploy` takes files that are newer than this marker for the agent's data.
+const MARKER: &str = "code.boot-id";
+
+/// The copy in a placement's directory, if it is complete. Blocks.
+pub(in crate::runner) fn existing(home: &Path) -> Option<PathBuf> {
+    fs::read_to_string(home.join(MARKER))
+        .is_ok_and(|written| written == boot_id())
+        .then(|| home.join(COPY))
+}
 
 /// Returns the copy of `bundle` in a placement's directory, and makes it if there is none. Blocks.
 pub(super) fn provide(
@@ -26,41 +39,57 @@ pub(super) fn provide(
     kept: KeptFiles<'_>,
     owner: Option<Account>,
 ) -> io::Result<PathBuf> {
-    // `quorate deploy` takes files that are newer than the marker for the agent's data.
-    let (copy, marker) = (home.join("code"), home.join("code.boot-id"));
-    if fs::read_to_string(&marker).is_ok_and(|written| written == boot_id()) {
+    if let Some(copy) = existing(home) {
         return Ok(copy);
     }
+    let copy = home.join(COPY);
     if copy.exists() {
         removal::remove(&copy)?;
     }
-    let give = |path: &Path| owner.map_or(Ok(()), |owner| lchown(path, Some(owner.user), Some(owner.group)));
     DirBuilder::new().mode(0o700).create(&copy)?;
-    let mut pending = vec![PathBuf::new()];
-    while let Some(dir) = pending.pop() {
-        let is_shared = dir.iter().any(|name| name == "node_modules");
-        for entry in fs::read_dir(bundle.join(&dir))? {
-            let path = dir.join(entry?.file_name());
-            let (from, to) = (bundle.join(&path), copy.join(&path));
-            let metadata = fs::symlink_metadata(&from)?;
-            if metadata.is_dir() {
-                DirBuilder::new().mode(0o755).create(&to)?;
-                pending.push(path);
-            } else if metadata.is_symlink() {
-                symlink(fs::read_link(&from)?, &to)?;
-            } else if (is_shared || metadata.len() > LARGEST_COPIED) && fs::hard_link(&from, &to).is_ok() {
-                continue;
-            } else {
-                fs::copy(&from, &to)?;
-                fs::set_permissions(&to, Permissions::from_mode(metadata.mode() & 0o555 | 0o200))?;
-            }
-            give(&to)?;
-        }
+    for one in fs::read_dir(bundle)? {
+        let name = one?.file_name();
+        entry(&bundle.join(&name), &copy.join(name), owner, &|| false)?;
     }
-    kept.link(&copy, give)?;
-    give(&copy)?;
-    fs::write(marker, boot_id())?;
+    kept.link(&copy, |path| give(path, owner))?;
+    give(&copy, owner)?;
+    fs::write(home.join(MARKER), boot_id())?;
     Ok(copy)
+}
+
+/// Copies an entry of a bundle, with everything below it. A large file is shared unless it `is_data`. Blocks.
+pub(in crate::runner) fn entry(
+    from: &Path,
+    to: &Path,
+    owner: Option<Account>,
+    is_data: &dyn Fn() -> bool,
+) -> io::Result<()> {
+    let mut pending = vec![(from.to_owned(), to.to_owned(), false)];
+    while let Some((from, to, is_package)) = pending.pop() {
+        let metadata = fs::symlink_metadata(&from)?;
+        if metadata.is_dir() {
+            DirBuilder::new().mode(0o755).create(&to)?;
+            for one in fs::read_dir(&from)? {
+                let name = one?.file_name();
+                pending.push((
+                    from.join(&name),
+                    to.join(name),
+                    is_package || from.ends_with(PACKAGES),
+                ));
+            }
+        } else if metadata.is_symlink() {
+            symlink(fs::read_link(&from)?, &to)?;
+        } else if (is_package || metadata.len() > LARGEST_COPIED && !is_data())
+            && fs::hard_link(&from, &to).is_ok()
+        {
+            continue;
+        } else {
+            fs::copy(&from, &to)?;
+            fs::set_permissions(&to, Permissions::from_mode(metadata.mode() & 0o555 | 0o200))?;
+        }
+        give(&to, owner)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Files beside the code that outlive its copy, because they are links into the state directory.
+//! Files beside the code that outlive its copy, because they are links into the state directory. An agent with `files` has no links.
 //!
 //! SQLite resolves such a link, so its journal is in the state directory too. The runner may have more rights than the agent, so it
 //! makes the links before the agent can enter the copy, and writes only new files at the top of the state directory.
@@ -17,7 +17,7 @@ const PARTIAL: &str = "%partial";
 
 /// The kept files of a replica.
 #[derive(Clone, Copy)]
-pub(super) struct KeptFiles<'a> {
+pub(in crate::runner) struct KeptFiles<'a> {
     /// Relative to the code.
     pub paths: &'a [String],
     pub state_dir: &'a Path,
@@ -32,7 +32,12 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 
 impl KeptFiles<'_> {
     fn place_of(self, path: &str) -> PathBuf {
-        self.state_dir.join(path.replace('/', "%"))
+        self.state_dir.join(Self::name_of(path))
+    }
+
+    /// A file's name in the state directory.
+    pub fn name_of(path: &str) -> String {
+        path.replace('/', "%")
     }
 
     /// Makes the links in a new copy of the code. `give` passes a new entry to the agent's user.
@@ -57,7 +62,7 @@ impl KeptFiles<'_> {
             }
             if link.symlink_metadata().is_ok_and(|found| found.is_dir()) {
                 return Err(io::Error::other(format!(
-                    "`{path}` is a directory, and only files can be kept"
+                    "`{path}` is a directory, which only an agent with `--keep-files` can keep"
                 )));
             }
             remove_if_present(&link)?;

@@ -23,6 +23,7 @@ use crate::{
         blocking,
         checkpoints::{checkpoint::PAUSES, transfer::hear},
         isolation::account::Account,
+        kept,
         process::handle::Launch,
         streams::uplink::Uplink,
     },
@@ -79,7 +80,7 @@ impl Actor {
             .spec
             .bundles
             .as_ref()
-            .filter(|one| !one.kept_files.is_empty())
+            .filter(|one| !one.kept_files.is_empty() && !order.spec.keeps_files())
         else {
             return Ok(());
         };
@@ -162,7 +163,9 @@ impl BundleCache {
             return Ok(());
         };
         let mut code = self.path(bundles.code);
-        if bundles.writable {
+        if spec.keeps_code() {
+            code = state_dir.with_file_name(kept::FILES).join(kept::CODE);
+        } else if bundles.writable {
             let kept = KeptFiles {
                 paths: &bundles.kept_files,
                 state_dir,

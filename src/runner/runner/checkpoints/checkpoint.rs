@@ -13,21 +13,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::Stream;
 use tokio::{
     fs::File,
-    io::AsyncWriteExt,
-    sync::{Mutex as Turn, watch},
-    time::{Instant, sleep, timeout},
+    sync::{Mutex as Turn, Notify, watch},
+    time::{Instant, sleep},
 };
 
-use super::{download, snapshot::Snapshot, transfer};
+use super::{download, snapshot::Snapshot, spool::spool, transfer};
 use crate::{
     backoff::Backoff,
     http::{Code, Problem},
     model::{
-        Blob, CallResponse, Checkpoint, MAX_BLOB_BYTES, PlacementId, Precondition, Revision, RunnerCall,
-        digest::{self, Digest},
+        Blob, CallResponse, Checkpoint, PlacementId, Precondition, ReplicaId, Revision, RunnerCall, digest,
     },
     runner::{
         agents::{context::RunnerServices, placement::DesiredPlacement},
@@ -45,16 +43,18 @@ const SENT: &str = "checkpoint.sent";
 const FETCHED: &str = "checkpoint.fetched";
 
 /// For how long a checkpoint is sent again. An election and another session fit in well.
-const SAVED_WITHIN: Duration = Duration::from_secs(30);
+pub(in crate::runner) const SAVED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The pauses between attempts.
 pub(in crate::runner) const PAUSES: Backoff =
     Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// For the agent to send the next bytes.
-const SILENT: Duration = Duration::from_secs(10);
+pub(in crate::runner) fn unexpected_version(current: Option<Revision>) -> Problem {
+    let detail = "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
+    Problem::new(Code::PreconditionFailed, detail).with("current_version", current)
+}
 
-fn outcome_unknown(why: &str) -> Problem {
+pub(in crate::runner) fn outcome_unknown(why: &str) -> Problem {
     let detail = format!("the checkpoint may or may not have been saved: {why}");
     Problem::new(Code::OutcomeUnknown, detail)
 }
@@ -72,30 +72,38 @@ struct Known {
 /// See the module.
 pub(in crate::runner) struct CheckpointFile {
     placement: PlacementId,
+    replica: ReplicaId,
     facilities: Arc<RunnerServices>,
     orders: watch::Receiver<DesiredPlacement>,
     known: Mutex<Known>,
     /// One transfer at a time. It holds the blob of which a part was fetched.
-    turn: Turn<Option<Blob>>,
+    pub turn: Turn<Option<Blob>>,
     /// Why the last save of the state directory failed, as a clause of the replica's reason.
     pub unsaved: watch::Sender<Option<String>>,
-    pub(super) saver: Arc<Turn<Saver>>,
+    pub saver: Arc<Turn<Saver>>,
+    /// Every write before this time is saved. While it has a receiver, `save_wanted` starts a save at once.
+    pub saved_through: watch::Sender<Option<Instant>>,
+    pub save_wanted: Notify,
 }
 
 impl CheckpointFile {
     pub(in crate::runner) fn new(
         placement: PlacementId,
+        replica: ReplicaId,
         facilities: Arc<RunnerServices>,
         orders: watch::Receiver<DesiredPlacement>,
     ) -> Self {
         Self {
             placement,
+            replica,
             facilities,
             orders,
             known: Mutex::default(),
             turn: Turn::default(),
             unsaved: watch::Sender::default(),
             saver: Arc::default(),
+            saved_through: watch::Sender::default(),
+            save_wanted: Notify::new(),
         }
     }
 
@@ -128,6 +136,16 @@ impl CheckpointFile {
         self.known().latest = latest;
     }
 
+    pub(in crate::runner) fn owner(&self) -> Option<Account> {
+        self.known().owner
+    }
+
+    /// The replica's kept files, if the local API's checkpoint is one of them.
+    pub(in crate::runner) fn kept_files(&self) -> Option<PathBuf> {
+        let spec = self.orders.borrow().spec.clone();
+        (spec.keeps_files() && !spec.has_state_dir()).then(|| self.facilities.state.files(self.replica))
+    }
+
     /// The clauses about the state directory in the replica's reason. A failure must come last.
     pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> + use<> {
         let note = self.known().note.map(str::to_owned);
@@ -142,7 +160,7 @@ impl CheckpointFile {
 
     /// Whether the latest checkpoint goes straight into the state directory, without the file.
     fn is_streamed(&self) -> bool {
-        self.latest().is_some_and(|latest| latest.incremental) && self.orders.borrow().spec.has_state_dir()
+        self.latest().is_some_and(|latest| latest.incremental) && self.orders.borrow().spec.has_saves()
     }
 
     /// As [`Self::provide`], if a process needs the file to start.
@@ -273,10 +291,16 @@ impl CheckpointFile {
         epoch: Revision,
         condition: &Precondition,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<Checkpoint, Problem> {
+    ) -> Result<Revision, Problem> {
         let _turn = self.turn.lock().await;
-        let blob = self.spool(body).await?;
-        self.commit(epoch, condition, blob, None).await
+        let blob = spool(&self.path(SENT), body).await?;
+        match self.kept_files() {
+            Some(files) => {
+                self.save_as_file(files, self.path(SENT), blob, condition.clone())
+                    .await
+            }
+            None => Ok(self.commit(epoch, condition, blob, None).await?.version),
+        }
     }
 
     /// Saves the archive of a state directory, unless it is the latest checkpoint and `is_last` is false. The last save
@@ -330,9 +354,7 @@ impl CheckpointFile {
                 if in_doubt && latest.is_some_and(|one| one.epoch > epoch) {
                     return Err(outcome_unknown("a later epoch has saved another checkpoint"));
                 }
-                let detail =
-                    "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
-                return Err(Problem::new(Code::PreconditionFailed, detail).with("current_version", after));
+                return Err(unexpected_version(after));
             }
             let (placement, uplink) = (self.placement, &self.facilities.uplink);
             let (answer, may_be_saved) = match chunks {
@@ -382,50 +404,5 @@ impl CheckpointFile {
         // If this fails, the next start fetches it.
         let _ = self.put_in_place(SENT).await;
         Ok(saved)
-    }
-
-    /// Writes what the agent sends into a file of the runner's own.
-    async fn spool<E>(
-        &self,
-        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<Blob, Problem> {
-        let full = |error: io::Error| {
-            Problem::new(
-                Code::NoRoom,
-                format!("cannot write the checkpoint to the container's disk: {error}"),
-            )
-        };
-        self.clear(SENT)
-            .await
-            .map_err(|why| full(io::Error::other(why)))?;
-        let opened = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(self.path(SENT))
-            .await;
-        let (mut file, mut digest) = (opened.map_err(full)?, Digest::default());
-        let late = |_| {
-            Problem::new(
-                Code::BodyTimeout,
-                "timed out reading the request body: send it again",
-            )
-        };
-        while digest.bytes() <= MAX_BLOB_BYTES
-            && let Some(part) = timeout(SILENT, body.next()).await.map_err(late)?
-        {
-            let part =
-                part.map_err(|_| Problem::new(Code::InvalidRequest, "the request body is incomplete"))?;
-            digest.update(&part);
-            file.write_all(&part).await.map_err(full)?;
-        }
-        file.flush().await.map_err(full)?;
-        let code = if digest.bytes() == 0 {
-            Code::InvalidRequest
-        } else {
-            Code::TooLarge
-        };
-        Blob::check_size(digest.bytes()).map_err(|why| Problem::new(code, why))?;
-        Ok(digest.finish())
     }
 }

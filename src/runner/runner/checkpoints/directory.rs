@@ -5,8 +5,7 @@
 //! it. Otherwise it is set aside.
 
 use std::{
-    fs::{self, File},
-    io::{self, Read},
+    fs, io,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -15,18 +14,18 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     checkpoint,
-    download::Parts,
     flush::{Flush, sync_dir},
     freeze::Frozen,
     marker::{Marker, Origin},
-    ownership, snapshot,
+    ownership,
+    restore::not_restored,
+    snapshot,
     store::{DIR, StateStore, entries, ignore_absent},
     unused,
 };
 use crate::{
-    archive::{self, Kind},
     machine::boot_id,
-    model::{AgentState, Checkpoint, DirectoryStatus, MAX_STATE_DIR_BYTES, Revision, error_chain},
+    model::{AgentState, DirectoryStatus, MAX_STATE_DIR_BYTES, Revision, error_chain},
     runner::{
         agents::{
             dirs::passable,
@@ -35,9 +34,9 @@ use crate::{
         },
         blocking,
         isolation::account::Account,
+        kept::FILES,
         saves::saver::Saver,
     },
-    save_format::Tree,
 };
 
 /// How long the restart of a replica without a lease waits for the managers.
@@ -50,14 +49,6 @@ pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
     }
 }
 
-/// Replaces the directory in `entry` with the content of an archive. Blocks.
-fn replace(store: &StateStore, entry: &Path, from: impl Read, owner: Option<Account>) -> io::Result<()> {
-    store.clear(entry)?;
-    let owner = owner.map(|account| (account.user, account.group));
-    archive::unpack(from, &entry.join(DIR), Kind::StateDirectory { owner })
-        .map_err(|error| io::Error::other(error_chain(&error)))
-}
-
 /// Deletes the archives that a runner has left if it was killed during a save. Blocks.
 fn remove_archives(entry: &Path) -> io::Result<()> {
     let mut archives =
@@ -68,15 +59,16 @@ fn remove_archives(entry: &Path) -> io::Result<()> {
 /// Flushes the directory in `entry`, and the directories that lead to it from the data directory. Blocks.
 fn flush_entry(entry: &Path) -> io::Result<()> {
     Flush::prepare(&entry.join(DIR))?.run()?;
+    ignore_absent(Flush::prepare(&entry.join(FILES)).and_then(Flush::run))?;
     entry.ancestors().take(4).try_for_each(sync_dir)
 }
 
 impl Actor {
-    pub(super) fn home(&self) -> PathBuf {
+    pub(in crate::runner) fn home(&self) -> PathBuf {
         self.context.facilities.dirs.home(self.id)
     }
 
-    pub(super) fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
+    pub(in crate::runner) fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
         Marker {
             boot: boot_id(),
             epoch: order.epoch,
@@ -105,7 +97,7 @@ impl Actor {
     /// # Errors
     /// Why no process can start.
     pub(in crate::runner) async fn claim_directory(&self, order: &DesiredPlacement) -> Result<(), String> {
-        if !order.spec.has_state_dir() {
+        if !order.spec.has_saves() {
             return Ok(());
         }
         let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
@@ -125,7 +117,7 @@ impl Actor {
 
     /// Whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
     pub(in crate::runner) async fn is_directory_current(&self, order: &DesiredPlacement) -> Option<bool> {
-        if !order.spec.has_state_dir() {
+        if !order.spec.has_saves() {
             return Some(false);
         }
         let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
@@ -160,7 +152,7 @@ impl Actor {
         keep: bool,
         owner: Option<Account>,
     ) -> Result<(), ProcessEnd> {
-        if !order.spec.has_state_dir() {
+        if !order.spec.has_saves() {
             return Ok(());
         }
         // This also waits for the blocking work of a cancelled save.
@@ -179,15 +171,25 @@ impl Actor {
         let mut marker = self.marker(order, latest.map(|latest| latest.version));
         let is_restart = keep && old.epoch == marker.epoch;
         marker.inherited = old.inherited || old.dirty && old.epoch != marker.epoch;
+        let mut tree = None;
         if keep {
             marker.synced = old.disk_has(latest);
             (marker.unconfirmed, marker.flush_failed) = (old.unconfirmed, old.flush_failed);
             saver.reuse(is_restart);
         } else {
             *saver = Saver::default();
-            let tree = self.unpack(order, &entry, latest, owner).await?;
-            let (services, entry) = (self.context.facilities.clone(), entry.clone());
-            *saver = blocking(move || Saver::restored(&services.saves, &entry, latest, tree)).await;
+            tree = self.unpack(order, &entry, latest, owner).await?;
+        }
+        let restored = self.restore_volumes(order, latest).await?;
+        self.lay_out(order, &entry, keep, owner).await?;
+        if !keep || restored.contains(&true) {
+            let (services, entry, spec) =
+                (self.context.facilities.clone(), entry.clone(), order.spec.clone());
+            // A volume that was there already has to be compared with the save.
+            let tree = tree.filter(|_| !restored.contains(&false));
+            let may_go_back = !spec.keeps_only_volumes() || restored.contains(&true);
+            *saver = blocking(move || Saver::restored(&services, &spec, &entry, (latest, tree), may_go_back))
+                .await;
         }
         let should_flush = self.keeps_through_reboots();
         let prepared = blocking(move || {
@@ -202,9 +204,9 @@ impl Actor {
             Ok((marker, entry))
         });
         let (marker, entry) = prepared.await.map_err(|error| not_restored(latest, &error))?;
-        if let Some(save) =
-            latest.filter(|latest| latest.incremental && latest.blob.bytes <= MAX_STATE_DIR_BYTES)
-        {
+        if let Some(save) = latest.filter(|latest| {
+            order.spec.has_state_dir() && latest.incremental && latest.blob.bytes <= MAX_STATE_DIR_BYTES
+        }) {
             self.provide_archive(&entry, save.blob.bytes).await;
         }
         // Until the directory is open, losing it would go unreported. But a replica without a lease must restart without the managers.
@@ -243,46 +245,10 @@ impl Actor {
         }
     }
 
-    /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.
-    async fn unpack(
-        &self,
-        order: &DesiredPlacement,
-        entry: &Path,
-        from: Option<Checkpoint>,
-        owner: Option<Account>,
-    ) -> Result<Option<Tree>, ProcessEnd> {
-        let (store, entry, file) = (
-            self.context.facilities.state.clone(),
-            entry.to_owned(),
-            self.home().join(checkpoint::FILE),
-        );
-        let (sender, parts) = Parts::channel();
-        let unpacking = blocking(move || match from {
-            None => replace(&store, &entry, io::empty(), owner),
-            Some(save) if save.incremental => replace(&store, &entry, parts, owner),
-            Some(_) => replace(&store, &entry, File::open(file)?, owner),
-        });
-        let downloading = async {
-            let Some(save) = from.filter(|save| save.incremental) else {
-                return Ok(None);
-            };
-            tokio::select! {
-                tree = self.download(order, save, sender) => Ok(tree),
-                () = self.dismissed(order) => Err(ProcessEnd::Ordered),
-            }
-        };
-        // The thread is awaited even if the download is cancelled, so that it cannot write into the next directory.
-        let (unpacked, tree) = tokio::join!(unpacking, downloading);
-        let tree = tree?;
-        unpacked
-            .map(|()| tree)
-            .map_err(|error| not_restored(from, &error))
-    }
-
     async fn await_open(&self, order: &DesiredPlacement, saver: &mut Saver) -> Result<(), ProcessEnd> {
         let opening = async {
             let mut pauses = checkpoint::PAUSES;
-            while let Err(failure) = self.open_directory(saver, order.epoch).await {
+            while let Err(failure) = self.open_directory(saver, order).await {
                 self.report_step(
                     order,
                     AgentState::Starting,
@@ -307,13 +273,4 @@ impl Actor {
             .map_or(0, |report| report.restarts);
         self.report(order, state, reason, restarts);
     }
-}
-
-fn not_restored(from: Option<Checkpoint>, error: &io::Error) -> ProcessEnd {
-    ProcessEnd::not_started(match from {
-        Some(Checkpoint { version, .. }) => {
-            format!("cannot restore the state directory from checkpoint {version}: {error}")
-        }
-        None => format!("cannot create the state directory: {error}"),
-    })
 }

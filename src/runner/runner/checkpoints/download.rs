@@ -31,6 +31,9 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 /// One part is verified while the next is received, and the manager reads the third.
 const PARTS_IN_FLIGHT: usize = 3;
 
+/// Chooses the entries of a save by their paths.
+pub(super) type Selection<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
+
 /// Writes a save's archive to a new file.
 pub(super) async fn to_file(
     services: &RunnerServices,
@@ -92,12 +95,13 @@ impl Actor {
         &self,
         order: &DesiredPlacement,
         save: Checkpoint,
+        wanted: Selection<'_>,
         parts: mpsc::Sender<Vec<u8>>,
     ) -> Option<Tree> {
         let (mut pauses, mut sent) = (PAUSES, 0);
         loop {
             match self
-                .download_from(order, save, &parts, &mut sent)
+                .download_from(order, save, wanted, &parts, &mut sent)
                 .await
                 .map_err(io::Error::downcast)
             {
@@ -121,11 +125,12 @@ impl Actor {
         &self,
         order: &DesiredPlacement,
         save: Checkpoint,
+        wanted: Selection<'_>,
         parts: &mpsc::Sender<Vec<u8>>,
         sent: &mut u64,
     ) -> io::Result<Tree> {
         let (remote, tree) = RemoteSave::open(&self.context.facilities, self.id, save).await?;
-        let (mut templates, mut skipped) = (Export::new(&tree), 0);
+        let (mut templates, mut skipped) = (Export::of_some(&tree, wanted), 0);
         while skipped < *sent
             && let Some(part) = templates.next()
         {

@@ -17,11 +17,11 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat, syncfs};
 /// waits for the writes of other programs.
 const MAX_OPEN: usize = 64;
 
-/// Open files and directories of one file system that are to be synced.
+/// Open files and directories that are to be synced.
 #[derive(Debug, Default)]
 pub(in crate::runner) struct Flush {
-    /// By inode number.
-    entries: BTreeMap<u64, File>,
+    /// By device and inode number.
+    entries: BTreeMap<(u64, u64), File>,
     /// Whether some could not be held open.
     is_partial: bool,
 }
@@ -29,19 +29,21 @@ pub(in crate::runner) struct Flush {
 impl Flush {
     /// Adds a file or a directory.
     pub(in crate::runner) fn add(&mut self, entry: &File) {
-        if self.is_partial {
-            return;
-        }
-        match entry
-            .metadata()
-            .and_then(|found| Ok((found.ino(), entry.try_clone()?)))
-        {
-            Ok((inode, entry)) => {
-                self.entries.entry(inode).or_insert(entry);
-                self.is_partial = self.entries.len() > MAX_OPEN;
+        let added = entry.metadata().and_then(|found| {
+            let (device, key) = (found.dev(), (found.dev(), found.ino()));
+            // `syncfs` needs one entry of each file system.
+            let is_covered = self.is_partial
+                && self
+                    .entries
+                    .range((device, 0)..=(device, u64::MAX))
+                    .next()
+                    .is_some();
+            if !is_covered && !self.entries.contains_key(&key) {
+                self.entries.insert(key, entry.try_clone()?);
             }
-            Err(_) => self.is_partial = true,
-        }
+            Ok(())
+        });
+        self.is_partial |= added.is_err() || self.entries.len() > MAX_OPEN;
     }
 
     /// Whether it has to sync the whole file system.
@@ -50,7 +52,7 @@ impl Flush {
     }
 
     /// Opens a directory that no process is changing. It follows no link.
-    pub(super) fn prepare(dir: &Path) -> io::Result<Self> {
+    pub(in crate::runner) fn prepare(dir: &Path) -> io::Result<Self> {
         let root = File::options()
             .read(true)
             .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
@@ -67,15 +69,14 @@ impl Flush {
 
     /// Returns when the disk has everything that was written to the entries before they were added.
     pub(in crate::runner) fn run(self) -> io::Result<()> {
-        let mut entries = self.entries.values();
-        if self.is_partial {
-            return Ok(syncfs(
-                entries
-                    .next()
-                    .ok_or_else(|| io::Error::other("too many open files"))?,
-            )?);
+        if !self.is_partial {
+            return self.entries.values().try_for_each(File::sync_all);
         }
-        entries.try_for_each(File::sync_all)
+        let devices = BTreeMap::from_iter(self.entries.iter().map(|((device, _), entry)| (device, entry)));
+        if devices.is_empty() {
+            return Err(io::Error::other("too many open files"));
+        }
+        Ok(devices.values().try_for_each(syncfs)?)
     }
 }
 

@@ -65,7 +65,7 @@ pub(in crate::runner) struct Origin {
 
 impl Marker {
     /// The marker, if there is one. One that cannot be read stands for a directory with unsaved changes of unknown origin.
-    pub(super) fn read(parent: &Path) -> Option<Self> {
+    pub(in crate::runner) fn read(parent: &Path) -> Option<Self> {
         Self::try_read(parent).unwrap_or_else(|_| {
             Some(Self {
                 dirty: true,
@@ -168,7 +168,7 @@ impl Marker {
         Ok(file)
     }
 
-    pub(super) fn write(&self, parent: &Path) -> io::Result<()> {
+    pub(in crate::runner) fn write(&self, parent: &Path) -> io::Result<()> {
         let _lock = lock(parent)?;
         self.write_locked(parent)
     }
@@ -223,7 +223,7 @@ impl Marker {
     }
 
     /// Whether the machine has rebooted since the marker was written.
-    pub(super) fn predates_boot(&self) -> bool {
+    pub(in crate::runner) fn predates_boot(&self) -> bool {
         self.boot != boot_id()
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io,
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown},
     path::Path,
 };
 
@@ -15,8 +15,13 @@ use crate::runner::isolation::account::Account;
 /// Each level holds two open files. Entries below keep their owner; such a directory cannot be saved either.
 const MAX_DEPTH: usize = 128;
 
+/// Gives a new entry to the agent's user, if it has one. It follows no link. Blocks.
+pub(in crate::runner) fn give(path: &Path, to: Option<Account>) -> io::Result<()> {
+    to.map_or(Ok(()), |to| lchown(path, Some(to.user), Some(to.group)))
+}
+
 /// Changes the owner of all entries that the directory's owner has. It follows no link. Blocks.
-pub(super) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
+pub(in crate::runner) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
     let to = to.map_or_else(
         || (Uid::effective().as_raw(), Gid::effective().as_raw()),
         |to| (to.user, to.group),
@@ -51,7 +56,11 @@ fn change_children(dir: &File, from: u32, to: (u32, u32), depth: usize) -> io::R
                 depth - 1,
             )?;
         }
-        if found.st_uid == from {
+        // It may be a link to a file of a bundle, which other agents run too.
+        let is_shared = from == Uid::effective().as_raw()
+            && found.st_nlink > 1
+            && matches!(found.st_mode, 0o100_444 | 0o100_555);
+        if found.st_uid == from && !is_shared {
             let (user, group) = (rustix::fs::Uid::from_raw(to.0), rustix::fs::Gid::from_raw(to.1));
             chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
         }

@@ -76,7 +76,7 @@ impl From<CallResponse> for SaveError {
 impl Actor {
     /// Saves the directory while the processes below `shims` run. It returns only if there is no directory.
     pub(in crate::runner) async fn keep_saving(&self, order: DesiredPlacement, shims: Shims) {
-        if !order.spec.has_state_dir() {
+        if !order.spec.has_saves() {
             return;
         }
         // The replicas of a runner often start together, and need not save together.
@@ -85,12 +85,13 @@ impl Actor {
         let (mut saved, mut was_quiet) = (Instant::now(), false);
         loop {
             let began = tokio::select! {
-                tick = ticks.tick() => tick,
-                Some(()) = self.await_write(), if was_quiet => {
-                    ticks.reset();
-                    Instant::now()
-                }
-            };
+                            tick = ticks.tick() => tick,
+            () = self.checkpoint.save_wanted.notified() => Instant::now(),
+                            Some(()) = self.await_write(), if was_quiet => {
+                                ticks.reset();
+                                Instant::now()
+                            }
+                        };
             was_quiet = self.checkpoint.saver.lock().await.unsaved_since().is_none();
             if !self
                 .is_save_due(&order, &shims, began.saturating_duration_since(saved))
@@ -142,10 +143,11 @@ impl Actor {
         {
             self.report_lag();
         }
-        let is_due = since_last >= interval && saver.is_due(shims);
+        let is_awaited = self.checkpoint.saved_through.receiver_count() > 0;
+        let is_due = is_awaited || since_last >= interval && saver.is_due(shims);
         if !is_due && saver.must_open() {
             // The next tick tries again, and so does a save, which reports the failure.
-            let _ = timeout(SAVED_WITHIN, self.open_directory(&mut saver, order.epoch)).await;
+            let _ = timeout(SAVED_WITHIN, self.open_directory(&mut saver, order)).await;
         }
         is_due
     }
@@ -169,7 +171,7 @@ impl Actor {
     /// Tries once to save the directory after its process has exited. If that fails, the next process here still finds it.
     pub(in crate::runner) async fn save_after_exit(&self, order: &DesiredPlacement) {
         let is_leaving = self.orders.borrow().want == TargetState::Leave;
-        if order.spec.has_state_dir() && !is_leaving {
+        if order.spec.has_saves() && !is_leaving {
             // A rollout must not count the replica as running during a long save.
             self.report_step(order, AgentState::Stopping, "saving its state directory".into());
             let _ = self.save_last(order).await;
@@ -199,7 +201,7 @@ impl Actor {
         reason: String,
         restarts: u32,
     ) -> String {
-        if !order.spec.has_state_dir() {
+        if !order.spec.has_saves() {
             return reason;
         }
         let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
@@ -259,17 +261,22 @@ impl Actor {
             return Ok(true);
         };
         if saver.must_open() {
-            self.open_directory(&mut saver, order.epoch).await?;
+            self.open_directory(&mut saver, order).await?;
         }
         let attempt = Attempt {
             parent,
             marker,
             shims,
+            spec: order.spec.clone(),
             should_flush: self.keeps_through_reboots(),
         };
-        match saver.needs_archive {
-            true => self.save_archive(order, attempt).await.map(|()| true),
-            false => self.save_changes(saver, attempt).await,
+        if saver.needs_archive {
+            return self.save_archive(order, attempt).await.map(|()| true);
         }
+        let (began, is_saved) = (Instant::now(), self.save_changes(saver, attempt).await?);
+        if is_saved {
+            self.checkpoint.saved_through.send_replace(Some(began));
+        }
+        Ok(is_saved)
     }
 }

@@ -39,6 +39,7 @@ impl Actor {
             marker: mut old,
             shims,
             should_flush,
+            ..
         } = attempt;
         let is_running = shims.is_some();
         self.checkpoint.discard_unsent().await;

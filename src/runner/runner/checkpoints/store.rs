@@ -1,8 +1,8 @@
 //! Where a container keeps state directories. They belong to replicas, so they keep their paths and outlast placements.
 //!
 //! ```text
-//! DATA/agents/replicas/AGENT-ORDINAL/     state/, state.json, and `owner` while a placement uses it
-//! DATA/agents/set-aside/NAME-ORDINAL.N/   state/ and state.json of an unsaved directory that its replica no longer uses
+//! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json, and `owner` while a placement uses it
+//! DATA/agents/set-aside/NAME-ORDINAL.N/   the same for an unsaved directory that its replica no longer uses
 //! DATA/agents/PLACEMENT/replica           the name of the placement's entry in `replicas`
 //! ```
 //!
@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     model::{DirectoryStatus, ReplicaId},
-    runner::agents::{dirs::passable, removal},
+    runner::{
+        agents::{dirs::passable, removal},
+        kept::{FILES, layout::has_own_files},
+    },
 };
 
 /// The state directory itself, in its parent.
@@ -81,13 +84,18 @@ impl StateStore {
         self.parent(home, replica).join(DIR)
     }
 
+    /// The directory with a replica's code and home, if it keeps them.
+    pub(in crate::runner) fn files(&self, replica: ReplicaId) -> PathBuf {
+        self.entry(replica).join(FILES)
+    }
+
     /// The place of the directories that were set aside, if there are any.
     pub(in crate::runner) fn set_aside_path(&self) -> Option<&Path> {
         entries(&self.aside).next().map(|_| self.aside.as_path())
     }
 
     /// Makes a placement without a process the owner of its replica's entry, and returns the entry. Only the runner can enter it.
-    pub(super) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
+    pub(in crate::runner) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
         let (_lock, entry) = (self.lock(), self.entry(replica));
         let is_legacy = home.join(marker::FILE).exists();
         if !is_legacy && !entry.exists() && entries(&self.aside).count() >= MAX_SET_ASIDE {
@@ -114,17 +122,20 @@ impl StateStore {
     }
 
     /// Empties a claimed entry. A directory with unsaved changes is set aside.
-    pub(super) fn clear(&self, entry: &Path) -> io::Result<()> {
+    pub(in crate::runner) fn clear(&self, entry: &Path) -> io::Result<()> {
         self.set_aside(entry)?;
         ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
         // After a power cut, the marker must not describe a directory that is partly deleted.
         sync_dir(entry)?;
+        ignore_absent(removal::remove(&entry.join(FILES)))?;
         ignore_absent(removal::remove(&entry.join(DIR)))
     }
 
     /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes.
     fn set_aside(&self, parent: &Path) -> io::Result<()> {
-        let is_unsaved = |marker: &Marker| marker.dirty && entries(&parent.join(DIR)).next().is_some();
+        let is_unsaved = |marker: &Marker| {
+            marker.dirty && (entries(&parent.join(DIR)).next().is_some() || has_own_files(parent))
+        };
         let Some(marker) = Marker::read(parent).filter(is_unsaved) else {
             return Ok(());
         };
@@ -136,8 +147,9 @@ impl StateStore {
         DirBuilder::new().recursive(true).mode(0o700).create(&to)?;
         let moved = marker
             .write(&to)
-            .and_then(|()| fs::rename(parent.join(DIR), to.join(DIR)));
+            .and_then(|()| ignore_absent(fs::rename(parent.join(DIR), to.join(DIR))));
         moved.inspect_err(|_| drop(removal::remove(&to)))?;
+        ignore_absent(fs::rename(parent.join(FILES), to.join(FILES)))?;
         tracing::warn!(dir = %to.display(), "set aside an unsaved state directory that its replica no longer uses");
         Ok(())
     }
@@ -198,7 +210,7 @@ fn close(entry: &Path) -> io::Result<()> {
     fs::set_permissions(entry, Permissions::from_mode(0o700))
 }
 
-pub(super) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(in crate::runner) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir)
         .into_iter()
         .flatten()
@@ -213,7 +225,7 @@ fn file_name(path: &Path) -> String {
         .into_owned()
 }
 
-pub(super) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
+pub(in crate::runner) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,

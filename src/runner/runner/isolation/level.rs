@@ -36,7 +36,7 @@ const USERS: u32 = 20_000;
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Where an agent works, in its placement's directory. The rest of that is the runner's.
-const WORK: &str = "work";
+pub(in crate::runner) const WORK: &str = "work";
 
 /// What it takes to start, stop and clean up after processes of other users.
 const NEEDED: [Capability; 6] = [

@@ -22,7 +22,7 @@ use super::{
     watch::Watcher,
 };
 use crate::{
-    runner::{checkpoints::freeze::Frozen, process::shims::Shims},
+    runner::{checkpoints::freeze::Frozen, kept::scope::Scope, process::shims::Shims},
     save_format::{Entry, Tree},
 };
 
@@ -82,7 +82,13 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// `saved` is the tree of the latest save. Unless the directory was just restored from it, the first cut reads all files.
-    pub(super) fn new(watcher: &Arc<Watcher>, root: &Path, saved: Tree, is_restored: bool) -> Self {
+    pub(super) fn new(
+        watcher: &Arc<Watcher>,
+        root: &Path,
+        scope: Scope,
+        saved: Tree,
+        is_restored: bool,
+    ) -> Self {
         let (parent, now) = (root.parent().unwrap_or(root), Instant::now());
         // The kernel shows the paths of open files without links. Only the last component is the agent's.
         let resolved = parent
@@ -92,6 +98,7 @@ impl Tracker {
             .map(|(parent, name)| parent.join(name));
         let mut scanner = Scanner::new(
             resolved.unwrap_or_else(|| root.into()),
+            scope,
             Draft::new(saved, parent),
             watcher.subscribe(),
         );
@@ -164,7 +171,7 @@ impl Tracker {
     /// # Errors
     /// Why the directory cannot be saved, for the replica's reason.
     pub(super) fn cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, String> {
-        let excess = |scanner: &Scanner| Survey::of(&scanner.root).excess();
+        let excess = |scanner: &Scanner| Survey::of(scanner).excess();
         // Each retry would otherwise read and copy gigabytes.
         if self.was_too_large
             && let Some(excess) = excess(&self.scanner)
@@ -267,7 +274,13 @@ impl Tracker {
 
     /// Marks the paths that have had events. Returns a time before which every write has been marked.
     fn drain(&mut self) -> Instant {
-        let (now, (paths, since)) = (Instant::now(), self.scanner.watch.take());
+        let (now, (mut paths, since)) = (Instant::now(), self.scanner.watch.take());
+        // A busy log that is not saved must not cause pauses.
+        paths.retain(|(path, _)| {
+            ![false, true]
+                .iter()
+                .all(|is_dir| self.scanner.scope.excludes(path, *is_dir))
+        });
         paths
             .into_iter()
             .for_each(|(path, check)| self.scanner.mark(path, check));
@@ -282,7 +295,14 @@ impl Tracker {
     fn inspect(&mut self, shims: Option<&Shims>) {
         self.inspected = Instant::now();
         let (scanner, shims) = (&mut self.scanner, shims.map(Shims::all).unwrap_or_default());
-        let before = std::mem::replace(&mut self.usage, Usage::find(&scanner.root, shims));
+        let roots = Vec::from_iter(
+            scanner
+                .scope
+                .places()
+                .map(|(_, path)| path)
+                .chain([&*scanner.root]),
+        );
+        let before = std::mem::replace(&mut self.usage, Usage::find(&roots, shims));
         self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();
         if before.is_unknown || self.usage.is_unknown {
             scanner.mark_all(Check::Content);

@@ -8,12 +8,13 @@ use std::{
 
 use rustix::fs::FileType;
 
-use super::scan::{MAX_DEPTH, files};
+use super::scan::{MAX_DEPTH, Scanner, files};
 use crate::{
     model::{
         save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES},
         text::byte_size,
     },
+    runner::kept::scope::Scope,
     save_format::Totals,
 };
 
@@ -24,29 +25,42 @@ const NAMED: usize = 3;
 #[derive(Default)]
 pub(super) struct Survey {
     totals: Totals,
+    /// Whether it has more than a state directory.
+    has_places: bool,
     largest: Vec<(Reverse<u64>, PathBuf)>,
     /// The directory with the most entries of its own, and their number.
     fullest: (usize, PathBuf),
 }
 
 impl Survey {
-    pub(super) fn of(root: &Path) -> Self {
-        let mut survey = Self::default();
-        if let Ok(root) = files::open_root(root) {
-            survey.add(&root, Path::new(""));
+    pub(super) fn of(scanner: &Scanner) -> Self {
+        let mut survey = Self {
+            has_places: scanner.scope.places().next().is_some(),
+            ..Self::default()
+        };
+        if let Ok(root) = files::open_root(&scanner.root) {
+            survey.add(&scanner.scope, &root, Path::new(""));
         }
         survey
     }
 
-    fn add(&mut self, dir: &File, path: &Path) {
-        let names = files::list(dir).unwrap_or_default();
+    fn add(&mut self, scope: &Scope, dir: &File, path: &Path) {
+        let names = scope.list(dir, path).unwrap_or_default();
         if names.len() > self.fullest.0 {
             self.fullest = (names.len(), Path::new(".").join(path));
         }
         for name in names {
-            let (Ok(Some((kind, stat))), path) = (files::stat(dir, &name), path.join(&name)) else {
+            let path = path.join(name);
+            let name = scope.locate(&path);
+            let Ok(Some((kind, stat))) = files::stat(dir, &name) else {
                 continue;
             };
+            let is_dir = kind == FileType::Directory;
+            if scope.excludes(&path, is_dir)
+                || !is_dir && scope.is_original(dir, &path, &stat).unwrap_or(false)
+            {
+                continue;
+            }
             self.totals.entries += 1;
             self.totals.names += path.as_os_str().len();
             match kind {
@@ -61,8 +75,10 @@ impl Survey {
                     if path.components().count() <= MAX_DEPTH
                         && self.totals.entries <= 2 * MAX_SAVE_ENTRIES =>
                 {
-                    if let Ok(Some((dir, _))) = files::open(dir, &name, kind) {
-                        self.add(&dir, &path);
+                    if let Ok(Some((dir, _))) = files::open(dir, &name, kind)
+                        && !scope.is_cache(&dir, &path)
+                    {
+                        self.add(scope, &dir, &path);
                     }
                 }
                 _ => {}
@@ -80,9 +96,12 @@ impl Survey {
                 "it has more than a million entries, or their paths exceed 128 MiB; most are in {fullest:?}"
             )
         };
-        (!self.totals.fit()).then(|| {
-            format!("{problem}; delete some with `quorate agent exec`, or move them out of the directory")
-        })
+        let otherwise = match self.has_places {
+            true => "list them in `files.exclude` or `files.exclude_volumes`",
+            false => "move them out of the directory",
+        };
+        (!self.totals.fit())
+            .then(|| format!("{problem}; delete some with `quorate agent exec`, or {otherwise}"))
     }
 
     pub(super) fn largest_files(&self) -> String {

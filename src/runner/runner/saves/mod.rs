@@ -18,9 +18,10 @@
 mod cut;
 mod draft;
 mod limits;
+mod pending;
 pub(super) mod remote;
 pub(super) mod saver;
-mod scan;
+pub(super) mod scan;
 #[cfg(test)]
 mod tests;
 mod usage;

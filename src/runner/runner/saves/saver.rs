@@ -13,23 +13,25 @@ use std::{
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::{
-    SaveServices,
     cut::{Cut, Tracker},
-    draft::Delta,
     limits::Survey,
+    pending::Pending,
     remote::{self, RemoteSave},
 };
 use crate::{
     model::{
-        Blob, BlobId, CallResponse, Checkpoint, MAX_STATE_DIR_BYTES, Revision, RunnerCall, digest,
-        error_chain,
-        save::{MAX_BATCHED_BYTES, SaveAge, SaveHeader, SaveLink},
+        AgentSpec, CallResponse, Checkpoint, MAX_STATE_DIR_BYTES, RunnerCall, error_chain,
+        save::{SaveAge, SaveHeader, SaveLink},
         session::SAVES_VERSION,
     },
     runner::{
-        agents::placement::Actor,
+        agents::{
+            context::RunnerServices,
+            placement::{Actor, DesiredPlacement},
+        },
         blocking,
         checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
+        kept::scope::Scope,
         process::shims::Shims,
     },
     save_format::Tree,
@@ -61,18 +63,6 @@ pub(in crate::runner) struct Saver {
     rests_until: Option<Instant>,
 }
 
-/// A cut that the managers have not confirmed.
-struct Pending {
-    delta: Arc<Delta>,
-    /// The blobs of its segments, unless it is batched.
-    chunks: Vec<Blob>,
-    batched: Option<u32>,
-    save: Blob,
-    taken: Instant,
-    oldest_write: Instant,
-    missed: u32,
-}
-
 /// One attempt to save a directory.
 #[derive(Clone)]
 pub(in crate::runner) struct Attempt {
@@ -80,25 +70,23 @@ pub(in crate::runner) struct Attempt {
     pub marker: Marker,
     /// `None` after the process has exited.
     pub shims: Option<Shims>,
+    pub spec: Arc<AgentSpec>,
     pub should_flush: bool,
 }
 
 impl Saver {
-    /// For a directory that was just restored, with the tree if that was from an incremental save. Blocks.
+    /// For files that were just restored, with the tree if all of them are from an incremental save. Blocks.
     pub(in crate::runner) fn restored(
-        services: &SaveServices,
+        services: &RunnerServices,
+        spec: &AgentSpec,
         parent: &Path,
-        from: Option<Checkpoint>,
-        tree: Option<Tree>,
+        (from, tree): (Option<Checkpoint>, Option<Tree>),
+        may_go_back: bool,
     ) -> Self {
-        let tracked = tree.map(|tree| {
-            (
-                parent.into(),
-                Tracker::new(&services.watcher, &parent.join(DIR), tree, true),
-            )
-        });
+        // After an error, the first save tries again and reports it.
+        let tracked = tree.and_then(|tree| track(services, spec, parent, tree, true).ok());
         Self {
-            restore: Some(rand::random()),
+            restore: may_go_back.then(rand::random),
             base: (from, tracked.is_some()),
             tracked,
             ..Self::default()
@@ -169,14 +157,22 @@ impl Saver {
         };
         // The managers keep a replica with an inherited directory in this container until they get a save.
         let is_forced = attempt.shims.is_none() || attempt.marker.inherited || !self.base.1;
+        // They move a project only if its current spec has saved the volumes.
+        let has_volumes = tracker.scanner.scope.has_volumes();
+        let is_forced = is_forced
+            || has_volumes
+                && self
+                    .base
+                    .0
+                    .is_none_or(|latest| latest.epoch != attempt.marker.epoch);
         let (began, cut) = (Instant::now(), tracker.cut(attempt.shims.as_ref(), is_forced));
         self.rests_until = Some(Instant::now() + MAX_REST.min(began.elapsed() * 2));
         if let Ok(Cut::Taken(taken)) = cut {
             let pending = Pending::take(tracker, taken).inspect_err(|_| tracker.scanner.discard());
             self.pending = Some(pending.map_err(unreadable)?);
         }
-        // The save after an exit has every write, and a deadline to meet.
-        if attempt.shims.is_some() || !tracker.scanner.flush.is_slow() || cut.is_err() {
+        // The save after an exit has every write, and a deadline to meet. But a volume is used again without being restored.
+        if attempt.shims.is_some() || has_volumes || !tracker.scanner.flush.is_slow() || cut.is_err() {
             self.flush(attempt);
         }
         cut
@@ -188,7 +184,7 @@ impl Saver {
             return;
         };
         let flush = mem::take(&mut tracker.scanner.flush);
-        let flushed = attempt.should_flush.then(|| flush.run());
+        let flushed = (attempt.should_flush || tracker.scanner.scope.has_volumes()).then(|| flush.run());
         let save = self.pending.as_ref().map(|pending| pending.save.id);
         // A marker that lacks the save only makes the replica start from that save after a reboot.
         let _ = attempt
@@ -203,7 +199,7 @@ impl Saver {
             return String::new();
         };
         tracker.scanner.discard();
-        Survey::of(&tracker.scanner.root).largest_files()
+        Survey::of(&tracker.scanner).largest_files()
     }
 
     /// Records that the pending delta is saved. Blocks.
@@ -215,32 +211,29 @@ impl Saver {
     }
 }
 
-fn unreadable(error: io::Error) -> String {
-    format!("cannot read the copy of its changes: {error}")
+/// Begins to follow the files whose state directory is in `parent`. Blocks.
+fn track(
+    services: &RunnerServices,
+    spec: &AgentSpec,
+    parent: &Path,
+    saved: Tree,
+    is_restored: bool,
+) -> io::Result<(PathBuf, Tracker)> {
+    let scope = Scope::of(spec, parent, |id| services.bundles.path(id))?;
+    Ok((
+        parent.into(),
+        Tracker::new(
+            &services.saves.watcher,
+            &parent.join(DIR),
+            scope,
+            saved,
+            is_restored,
+        ),
+    ))
 }
 
-impl Pending {
-    fn take(tracker: &mut Tracker, taken: Instant) -> io::Result<Self> {
-        let delta = tracker.scanner.draft.take_delta()?;
-        let (batched, count) = match delta.sizes()[..] {
-            [size] if size <= MAX_BATCHED_BYTES as usize => (Some(size as u32), 0),
-            ref sizes => (None, sizes.len()),
-        };
-        Ok(Self {
-            chunks: (0..count)
-                .map(|at| digest::of(&delta.segment(at)?[..]))
-                .collect::<io::Result<_>>()?,
-            delta: Arc::new(delta),
-            batched,
-            save: Blob {
-                id: BlobId(rand::random()),
-                bytes: tracker.scanner.draft.tree().archive_bytes(),
-            },
-            taken,
-            oldest_write: tracker.unsaved_since().unwrap_or(taken),
-            missed: tracker.scanner.missed,
-        })
-    }
+fn unreadable(error: io::Error) -> String {
+    format!("cannot read the copy of its changes: {error}")
 }
 
 type Locked = OwnedMutexGuard<Saver>;
@@ -257,11 +250,11 @@ impl Actor {
     pub(in crate::runner) async fn open_directory(
         &self,
         saver: &mut Saver,
-        epoch: Revision,
+        order: &DesiredPlacement,
     ) -> Result<(), SaveError> {
         let uplink = &self.context.facilities.uplink;
         // After an incremental save the directory is opened in any case, so that going back is reported.
-        let wants_archive = self.context.facilities.save_archives;
+        let wants_archive = self.context.facilities.save_archives && !order.spec.keeps_files();
         let is_archived = wants_archive && self.checkpoint.latest().is_none_or(|latest| !latest.incremental);
         let fits_archive = |latest: Checkpoint| latest.blob.bytes <= MAX_STATE_DIR_BYTES;
         let response = if uplink.protocol() < SAVES_VERSION || is_archived {
@@ -269,7 +262,7 @@ impl Actor {
         } else {
             let call = RunnerCall::OpenDirectory {
                 placement: self.id,
-                epoch,
+                epoch: order.epoch,
                 restore: saver.restore,
             };
             let (mut stream, _place) = uplink.call(&call).await.map_err(SaveError::temporary)?;
@@ -283,7 +276,8 @@ impl Actor {
                 saver.rebase(latest, takes_delta);
                 (saver.needs_archive, saver.restore) = (false, None);
             }
-            CallResponse::Opened { .. } | CallResponse::NeedsArchive => {
+            // An archive has only the state directory.
+            CallResponse::Opened { .. } | CallResponse::NeedsArchive if !order.spec.keeps_files() => {
                 *saver = Saver {
                     needs_archive: true,
                     ..Saver::default()
@@ -309,7 +303,7 @@ impl Actor {
             .as_ref()
             .is_none_or(|(parent, _)| *parent != attempt.parent)
         {
-            saver = self.track(saver, attempt.parent.clone()).await?;
+            saver = self.track(saver, attempt.clone()).await?;
         }
         let services = &self.context.facilities.saves;
         let mut turn = match attempt.shims {
@@ -337,7 +331,7 @@ impl Actor {
     }
 
     /// Begins to follow a directory that was not just restored.
-    async fn track(&self, mut saver: Locked, parent: PathBuf) -> Result<Locked, SaveError> {
+    async fn track(&self, mut saver: Locked, attempt: Attempt) -> Result<Locked, SaveError> {
         let (services, mut tree) = (self.context.facilities.clone(), Tree::default());
         if let (Some(latest), true) = saver.base {
             match RemoteSave::open_for(&services, self.id, latest, 0).await {
@@ -350,11 +344,11 @@ impl Actor {
                 }
             }
         }
-        let track = move |saver: &mut Saver| {
-            let tracker = Tracker::new(&services.saves.watcher, &parent.join(DIR), tree, false);
-            saver.tracked = Some((parent, tracker));
-        };
-        Ok(with_lock(saver, track).await.1)
+        let Attempt { spec, parent, .. } = attempt;
+        let (tracked, mut saver) =
+            with_lock(saver, move |_| track(&services, &spec, &parent, tree, false)).await;
+        saver.tracked = Some(tracked.map_err(|error| SaveError::permanent(error.to_string()))?);
+        Ok(saver)
     }
 
     async fn send_pending(

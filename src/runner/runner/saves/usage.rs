@@ -28,8 +28,8 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Inspects the descendants of the shims. `root` is the directory's canonical path. Blocks.
-    pub(super) fn find(root: &Path, shims: Vec<i32>) -> Self {
+    /// Inspects the descendants of the shims. `roots` are the canonical paths of the saved directories. Blocks.
+    pub(super) fn find(roots: &[&Path], shims: Vec<i32>) -> Self {
         let mut usage = Self::default();
         let (mut processes, mut seen) = (shims.clone(), BTreeSet::new());
         // The clocks are read before the children are listed, so that a later child shows in its parent's time.
@@ -48,8 +48,8 @@ impl Usage {
             usage.clocks.extend(seen.insert(pid).then_some((pid, None)));
             let proc = Path::new("/proc").join(pid.to_string());
             let inspected = usage
-                .inspect(&proc, root)
-                .or_else(|_| as_owner(&proc, || usage.inspect(&proc, root)));
+                .inspect(&proc, roots)
+                .or_else(|_| as_owner(&proc, || usage.inspect(&proc, roots)));
             usage.is_unknown |= inspected.is_err() && runs_a_program(&proc);
         }
         planted!(MappingMissed => usage.silent.clear(););
@@ -65,7 +65,8 @@ impl Usage {
                 .all(|(pid, time)| time.is_some() && clock(*pid) == *time)
     }
 
-    fn inspect(&mut self, proc: &Path, root: &Path) -> io::Result<()> {
+    fn inspect(&mut self, proc: &Path, roots: &[&Path]) -> io::Result<()> {
+        let is_saved = |path: &Path| roots.iter().any(|root| path.starts_with(root));
         let (mut has_ring, mut writable) = (false, Vec::new());
         // Descriptors come first: a file that is mapped and then closed meanwhile is in at least one of the lists.
         for entry in fs::read_dir(proc.join("fd"))? {
@@ -76,13 +77,11 @@ impl Usage {
             };
             has_ring |= target.as_os_str() == "anon_inode:[io_uring]";
             // The link's own permissions show how the file was opened.
-            if target.starts_with(root)
-                && fs::symlink_metadata(&link).is_ok_and(|link| link.mode() & 0o200 != 0)
-            {
+            if is_saved(&target) && fs::symlink_metadata(&link).is_ok_and(|link| link.mode() & 0o200 != 0) {
                 writable.extend(fs::metadata(&link).map(|file| file.ino()));
             }
         }
-        let (maps, root) = (fs::read(proc.join("maps"))?, root.to_string_lossy());
+        let maps = fs::read(proc.join("maps"))?;
         for line in String::from_utf8_lossy(&maps).lines() {
             let mut fields = line.splitn(6, ' ');
             let Some(access) = fields.nth(1).filter(|access| access.ends_with('s')) else {
@@ -96,7 +95,11 @@ impl Usage {
             } else {
                 &mut self.open
             };
-            set.extend(inode.filter(|_| path.starts_with(&*root)));
+            set.extend(inode.filter(|_| {
+                roots
+                    .iter()
+                    .any(|root| path.starts_with(&*root.to_string_lossy()))
+            }));
         }
         if has_ring {
             &mut self.silent
@@ -159,7 +162,7 @@ mod tests {
                 .spawn()
                 .unwrap();
             shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-            let usage = Usage::find(&root, vec![shim.id().cast_signed()]);
+            let usage = Usage::find(&[&root], vec![shim.id().cast_signed()]);
             shim.wait().unwrap();
             usage.silent.len()
         });

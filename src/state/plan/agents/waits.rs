@@ -60,7 +60,7 @@ impl<'a> Waits<'a> {
         let company = spec.anti_affinity.len()
             + spec.ports.len()
             + spec.depends_on.len()
-            + usize::from(spec.has_state_dir())
+            + usize::from(spec.has_saves())
             + usize::from(spec.container.is_some() || spec.image.is_some() && spec.replicas > 1);
         let namespace = self.state.namespace_of(&spec.name).map(|one| &one.name);
         let shared = (company == 0).then(|| (Needs::of(spec), namespace));

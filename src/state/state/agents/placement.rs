@@ -136,8 +136,10 @@ impl State {
     /// not, unless its spec says so.
     pub fn yields(&self, placement: &Placement, to: &AgentSpec) -> bool {
         let gives_way = |spec: &AgentSpec| {
-            let loses_little = (spec.may_overlap() || self.checkpoint(placement.replica).is_some())
-                && !self.is_unsaved(placement);
+            // Files are kept by default, which does not show that a program can resume its work.
+            let can_resume = self.checkpoint(placement.replica).is_some()
+                && (spec.checkpoint.is_some() || !spec.keeps_files());
+            let loses_little = (spec.may_overlap() || can_resume) && !self.is_unsaved(placement);
             spec.priority < to.priority
                 && (spec.preemptible || loses_little)
                 && self.may_interrupt(placement, self.preemption_time())
@@ -273,6 +275,12 @@ impl State {
         new.version = self.revision;
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
         self.index.note_saves(&new);
+        if old.save_failure().is_some() != new.save_failure().is_some() {
+            self.note_volume_save(
+                &new,
+                new.save_failure().is_none() && new.state == AgentState::Running,
+            );
+        }
         self.write_placement(Arc::new(new));
         self.touch_agent(old.replica.agent);
     }

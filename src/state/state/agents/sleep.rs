@@ -122,7 +122,7 @@ impl State {
     }
 
     /// Wakes the replica that [`Self::replica_to_wake`] returns.
-    pub(super) fn wake_one(&mut self, agent: AgentId, ordinal: Option<u32>, reason: &str) {
+    pub(in crate::state) fn wake_one(&mut self, agent: AgentId, ordinal: Option<u32>, reason: &str) {
         if let Some(id) = self.replica_to_wake(agent, ordinal) {
             self.wake(id, reason);
         }

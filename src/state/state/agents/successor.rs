@@ -47,7 +47,11 @@ impl State {
         if let Err(why) = FeasibilityChecker::of(self, agent).dependencies() {
             return Some((0, why.to_string()));
         }
-        if self.has_prepared_container(&agent.spec) && !outdated.iter().any(|old| self.is_unsaved(old)) {
+        // A container that has to stay would never release its port or its address.
+        let must_stay = outdated
+            .iter()
+            .any(|old| self.is_unsaved(old) || self.is_v4() && self.keeps_set_aside(old.container));
+        if self.has_prepared_container(&agent.spec) && !must_stay {
             return None;
         }
         // Replicas that have been stopped already get their room first.

@@ -60,6 +60,7 @@ impl State {
 
     /// Replaces the replicas together, and not in a rollout, whose failure would give the restored data to the newer code.
     fn roll_back_with_data(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
+        self.check_no_saved_volumes(known)?;
         let plan = self.plan_restore(known, past)?;
         self.roll_back(known, past)?;
         self.set_restores(known.id, plan);
@@ -79,6 +80,7 @@ impl State {
     }
 
     fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
+        let spec = with_files_of(&known.spec, spec);
         if spec == known.spec {
             return Ok(());
         }
@@ -129,6 +131,7 @@ impl State {
             )));
         }
         self.check_replica_count(spec)?;
+        self.check_volume_change(known, spec)?;
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;
         self.room_for_spec(0, spec.bytes())?;
         self.check_agent_quota(Some(&*known.spec), spec)
@@ -147,6 +150,7 @@ impl State {
             self.add_restore_point(known, &spec, is_settled && !self.is_unproven(known));
         }
         self.mark_deployed(&spec);
+        self.note_volume_change(&known.spec, &spec);
         let mut replicas = Vec::from_iter(known.replicas.iter().cloned());
         let added = (1..=spec.replicas).skip(replicas.len());
         replicas.extend(added.map(|ordinal| self.new_replica(&spec, ordinal)));
@@ -214,11 +218,23 @@ impl State {
     /// spec allows only one.
     pub(super) fn restored_spec(&self, past: &Arc<AgentSpec>, current: &AgentSpec) -> Arc<AgentSpec> {
         let may_scale = self.single_replica_reason(past).is_none();
-        match may_scale && past.autoscale.is_some() == current.autoscale.is_some() {
+        let mut spec = match may_scale && past.autoscale.is_some() == current.autoscale.is_some() {
             true => scaled(past, current.replicas),
             false => past.clone(),
+        };
+        // A rollback replaces the code, and keeps the files that are kept now.
+        if current.keeps_files() {
+            Arc::make_mut(&mut spec).files = None;
         }
+        with_files_of(current, spec)
     }
+}
+
+fn with_files_of(current: &AgentSpec, mut spec: Arc<AgentSpec>) -> Arc<AgentSpec> {
+    if current.files.is_some() {
+        Arc::make_mut(&mut spec).inherit_files(current);
+    }
+    spec
 }
 
 /// The same spec with so many replicas.

@@ -158,7 +158,10 @@ impl State {
             let agent = agent.filter(|agent| agent.replica(replica.ordinal).is_some());
             return agent.map_or_else(
                 || Err(no_replica(replica)),
-                |agent| self.has_no_process(agent, replica),
+                |agent| {
+                    self.check_no_saved_volumes(agent)
+                        .and_then(|()| self.has_no_process(agent, replica))
+                },
             );
         };
         let acts = self.active(replica).is_some_and(|one| {

@@ -41,7 +41,14 @@ impl State {
             return Ok(Outcome::Done);
         }
         let mut used = self.directory_use(replica);
-        if used.open_in.is_some() {
+        let has_moved = self.finish_volume_restore(replica);
+        // A new container that finds its volumes in place has all writes of the old one.
+        let is_in_place = restore.is_none()
+            && !has_moved
+            && self
+                .active(replica)
+                .is_some_and(|one| self.leaves_files_behind(one));
+        if used.open_in.is_some() && !is_in_place {
             let went_back = WentBack {
                 at: self.now,
                 saved_at: self.checkpoint(replica).map(|latest| {

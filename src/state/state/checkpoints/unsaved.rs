@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::{
     model::{
-        AgentId, Container, ContainerId, DirectoryStatus, EventType, Placement, ReplicaId, Revision, Subject,
-        Timestamp, text::NOT_SAVED,
+        AgentId, Container, ContainerId, DirectoryStatus, EventType, FilesPolicy, Placement, ReplicaId,
+        Revision, Subject, Timestamp, text::NOT_SAVED,
     },
     state::{Index, State, cluster::quota::bounded},
 };
@@ -16,13 +16,18 @@ use crate::{
 impl State {
     /// Handles the last report of a placement, whose reason may say that its state directory was not saved.
     pub(in crate::state) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
-        let has_directory = self.spec_of(placement).is_some_and(|spec| spec.has_state_dir());
+        let has_directory = self.spec_of(placement).is_some_and(|spec| spec.has_saves())
+            || self.carried_files(placement).is_some();
         let Some((_, why)) = reason
             .split_once(&format!("; {NOT_SAVED}"))
             .filter(|_| has_directory)
         else {
             return;
         };
+        self.note_volume_save(placement, false);
+        if self.leaves_files_behind(placement) {
+            return;
+        }
         let (replica, container) = (placement.replica, self.containers.get(&placement.container));
         if self.is_v3() && container.is_some_and(|one| one.capabilities.is_0_3_or_later()) {
             self.unsaved.insert(replica, placement.container);
@@ -75,7 +80,7 @@ impl State {
     /// The only container in which a replica may be placed, if there is such a restriction.
     pub(crate) fn tie(&self, replica: ReplicaId) -> Option<&Container> {
         let container = self.containers.get(self.unsaved.get(&replica)?)?;
-        let holds = self.agents.get(&replica.agent)?.spec.has_state_dir() && !container.fenced;
+        let holds = self.agents.get(&replica.agent)?.spec.has_saves() && !container.fenced;
         (holds && !self.discards_unsaved(container, self.now)).then_some(container)
     }
 
@@ -86,7 +91,29 @@ impl State {
 
     /// Whether a placement's newest files are known to exist only in its container.
     pub(crate) fn is_unsaved(&self, placement: &Placement) -> bool {
-        self.is_v3() && (placement.save_failure().is_some() || self.tie(placement.replica).is_some())
+        self.is_v3() && (self.risks_files(placement) || self.tie(placement.replica).is_some())
+    }
+
+    fn risks_files(&self, placement: &Placement) -> bool {
+        placement.save_failure().is_some() && !self.leaves_files_behind(placement)
+    }
+
+    /// The policy with which a placement saves its files at its end, if only its successor's spec keeps them.
+    #[doc(hidden)]
+    pub fn carried_files(&self, placement: &Placement) -> Option<FilesPolicy> {
+        let (next, own) = (
+            &self.agents.get(&placement.replica.agent)?.spec,
+            self.spec_of(placement)?,
+        );
+        let mut files = next
+            .files_policy()
+            .filter(|_| next.keeps_home() && !own.keeps_files() && placement.epoch != 0)?
+            .clone();
+        // The placement does not know the paths that override the exclusions.
+        if next.kept_files() != own.kept_files() {
+            files.exclude.clear();
+        }
+        Some(files)
     }
 
     /// Whether a container has an unsaved state directory that a replica will need.
@@ -103,7 +130,7 @@ impl State {
             && !self.discards_unsaved(container, self.now)
             && (self.has_tied_replica(id)
                 || self.keeps_set_aside(id)
-                || self.placements_in(id).any(|one| one.save_failure().is_some()))
+                || self.placements_in(id).any(|one| self.risks_files(one)))
     }
 
     /// Whether a container's pool must keep it for the directories that were set aside in it.

@@ -170,7 +170,7 @@ impl State {
         let saved = self.checkpoints.iter().filter_map(move |(replica, all)| {
             let (spec, bytes) = (&self.agents.get(&replica.agent)?.spec, all.last()?.blob.bytes);
             let owner = Owner::Replica(&spec.name, replica.ordinal);
-            (replica.ordinal <= spec.replicas).then(|| match spec.has_state_dir() {
+            (replica.ordinal <= spec.replicas).then(|| match spec.has_saves() {
                 true if self.needs_runner_0_4(*replica) => {
                     owner.uses(Limit::StateDirectory, bytes, MAX_SAVE_BYTES)
                 }

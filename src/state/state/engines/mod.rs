@@ -1,6 +1,7 @@
 //! Applies commands to Docker Engines, the containers that they report, adoptions (starting a runner in a running container),
 //! network scans (searches for runners that have not joined) and pools (containers that Quorate creates on demand).
 
+mod addresses;
 pub(super) mod adopt;
 pub(super) mod discovery;
 mod engine;
@@ -12,4 +13,5 @@ pub(super) mod pool;
 mod projects;
 pub(super) mod spread;
 mod suppose;
+mod volumes;
 mod workers;

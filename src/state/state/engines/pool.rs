@@ -254,7 +254,7 @@ impl State {
                     *first == pool.next && engines.len() <= self.pool_room(pool) && engines.iter().all(given),
                 )?;
                 holds(self.settle_project(pool, engines))?;
-                engines.iter().for_each(|engine| add_member(pool, *engine));
+                engines.iter().for_each(|engine| self.add_member(pool, *engine));
                 pool.reason = bounded(reason);
             }
             PoolStep::Retire { number, idle, reason } => {
@@ -275,7 +275,7 @@ impl State {
                 holds(*number == pool.next && is_given && self.needs_successor(pool))?;
                 holds(self.settle_project(pool, &[*engine]))?;
                 pool.successor = Some(pool.next);
-                add_member(pool, *engine);
+                self.add_member(pool, *engine);
                 let left = pool.outdated().count();
                 pool.reason = format!("replacing containers of an earlier spec: {left} left");
             }
@@ -295,6 +295,7 @@ impl State {
                     .and_modify(|member| member.is_prepared = true);
             }
             PoolStep::ClaimVolumes(number) => holds(self.claim_volumes(pool, *number).is_some())?,
+            PoolStep::FailOver(engine) => holds(self.fail_over(pool, *engine).is_some())?,
             PoolStep::Removed(number) => {
                 holds(pool.members.get(number).is_some_and(|member| member.leaving))?;
                 self.forget_member(pool, *number);
@@ -306,6 +307,19 @@ impl State {
             PoolStep::Trouble(why) => pool.trouble = why.as_deref().map(bounded),
         }
         Ok(())
+    }
+
+    fn add_member(&mut self, pool: &mut Pool, engine: EngineId) {
+        let member = PoolMember {
+            engine,
+            leaving: false,
+            outdated: false,
+            has_unsaved: false,
+            is_prepared: false,
+            address: self.assign_address(pool).unwrap_or(0),
+        };
+        pool.members.insert(pool.next, member);
+        pool.next += 1;
     }
 
     /// Whether nothing runs in a container, or is about to. A replica that waits to be moved after crashes still needs it.
@@ -364,18 +378,6 @@ impl State {
     pub fn pools(&self) -> impl Iterator<Item = &Arc<Pool>> {
         self.pools.values()
     }
-}
-
-fn add_member(pool: &mut Pool, engine: EngineId) {
-    let member = PoolMember {
-        engine,
-        leaving: false,
-        outdated: false,
-        has_unsaved: false,
-        is_prepared: false,
-    };
-    pool.members.insert(pool.next, member);
-    pool.next += 1;
 }
 
 /// Whether a container has a drain that is certain to empty it.

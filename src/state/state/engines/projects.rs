@@ -1,8 +1,8 @@
-//! Keeps the containers of a project on one engine, and passes published ports from old containers to new ones.
+//! Keeps the containers of a project on one engine.
 //!
 //! A project's first container chooses its engine. A project without volumes chooses again when that engine is unusable and none
 //! of its containers is left there, or when its worker is drained. One with volumes waits for its engine, even after all its agents
-//! were removed, because any other engine would start it with empty volumes.
+//! were removed, until an admin or [`super::volumes`] moves it.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::pool::DRAINED_WITHIN;
 use crate::{
     command::{Outcome, Rejection},
     model::{
-        AgentSpec, ContainerSpec, Engine, EngineId, EngineState, Mount, MountKind, Name, ONE_REPLICA,
-        ONE_WRITER, Pool, PoolId, ProjectHome,
+        AgentSpec, ContainerSpec, Engine, EngineId, Mount, MountKind, Name, ONE_REPLICA, ONE_WRITER, Pool,
+        PoolId, ProjectHome,
     },
     state::{Decision, State},
 };
@@ -38,7 +38,7 @@ impl State {
         self.images.projects.get(&self.colocated(pool)?.project)
     }
 
-    fn project_pools<'a>(&'a self, project: &'a Name) -> impl Iterator<Item = &'a Arc<Pool>> {
+    pub(super) fn project_pools<'a>(&'a self, project: &'a Name) -> impl Iterator<Item = &'a Arc<Pool>> {
         self.pools()
             .filter(move |pool| self.colocated(pool).is_some_and(|one| one.project == *project))
     }
@@ -50,13 +50,13 @@ impl State {
         members.any(|member| member.engine == engine && !member.leaving)
     }
 
-    fn home_engine(&self, home: &ProjectHome) -> Option<&Arc<Engine>> {
+    pub(super) fn home_engine(&self, home: &ProjectHome) -> Option<&Arc<Engine>> {
         let engine = self.find_engine(&home.engine)?;
         (home.engine_id.is_none() || home.engine_id == engine.own_id).then_some(engine)
     }
 
     /// Whether the worker of a project's engine is drained, by an operator or because it stops.
-    fn is_home_drained(&self, project: &Name) -> bool {
+    pub(super) fn is_home_drained(&self, project: &Name) -> bool {
         let home = self.images.projects.get(project);
         let worker = home.and_then(|home| self.worker_of(self.home_engine(home)?.id));
         worker.is_some_and(|worker| worker.drain.is_some())
@@ -72,7 +72,7 @@ impl State {
     }
 
     /// The engine that a project must use, or why it must wait. It is `None` if the project is free to choose one.
-    fn required_engine(&self, pool: &Pool, project: &Name) -> Option<Result<EngineId, String>> {
+    pub(super) fn required_engine(&self, pool: &Pool, project: &Name) -> Option<Result<EngineId, String>> {
         if let Some(home) = self.images.projects.get(project) {
             let name = &home.engine;
             let (problem, is_left_there) = match self.home_engine(home) {
@@ -88,6 +88,19 @@ impl State {
             if home.has_volumes {
                 let remedy = self.home_engine(home).and_then(|one| self.reopening(one.id));
                 let remedy = remedy.unwrap_or("restore it");
+                if self.can_move_with_volumes(project) {
+                    let wait = self.move_delay(project).map(|delay| {
+                        format!(
+                            "let the project move by itself after {} s of an outage or a drain, ",
+                            delay.as_secs()
+                        )
+                    });
+                    return Some(Err(format!(
+                        "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, {}or have an admin \
+                         start the project from its last saves with `quorate pool projects {project} --move-to ENGINE`",
+                        wait.unwrap_or_default()
+                    )));
+                }
                 return Some(Err(format!(
                     "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, or have an admin \
                      start the project without them with `quorate pool projects {project} --move-to ENGINE`"
@@ -110,7 +123,7 @@ impl State {
     pub fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
         let (container, project) = self.colocated(pool).map(|one| (one, &one.project))?;
         if let Some(required) = self.required_engine(pool, project) {
-            return Some(required);
+            return Some(required.and_then(|engine| self.await_volume_restore(pool).map_or(Ok(engine), Err)));
         }
         let is_shared = |one: &Mount| matches!(one.kind, MountKind::Named | MountKind::External);
         if !self.images.projects.contains_key(project)
@@ -122,13 +135,15 @@ impl State {
                  `quorate pool projects {project} --move-to ENGINE`"
             )));
         }
+        self.least_loaded_engine(pool).map(Ok)
+    }
+
+    pub(super) fn least_loaded_engine(&self, pool: &Pool) -> Option<EngineId> {
         let load = |engine: &&Arc<Engine>| {
             let members = self.pools().flat_map(|pool| pool.members.values());
             members.filter(|member| member.engine == engine.id).count()
         };
-        self.usable_engines(pool)
-            .min_by_key(load)
-            .map(|engine| Ok(engine.id))
+        self.usable_engines(pool).min_by_key(load).map(|engine| engine.id)
     }
 
     fn room_for_project(&self) -> Result<(), String> {
@@ -159,6 +174,21 @@ impl State {
             self.retire_elsewhere(pool, engine.id);
         }
         true
+    }
+
+    /// Moves a pool's project with its saves. Returns `None` if it no longer has to move there.
+    pub(super) fn fail_over(&mut self, pool: &mut Pool, to: EngineId) -> Option<()> {
+        self.failover_of(pool).filter(|(engine, _)| *engine == to)?;
+        let (project, engine) = (pool.container.as_ref()?.project.clone(), self.engine(to)?.clone());
+        self.renew_volumes(&project, to);
+        self.set_home(&project, &engine, true);
+        self.gather_project(&project, to, Some(pool.id));
+        self.retire_elsewhere(pool, to);
+        Some(())
+    }
+
+    pub(super) fn home_mut(&mut self, project: &Name) -> Option<&mut ProjectHome> {
+        Arc::make_mut(&mut self.images.projects).get_mut(project)
     }
 
     /// Retires a project's containers on other engines, except in a pool that the caller is changing.
@@ -265,6 +295,10 @@ impl State {
             engine_id: engine.own_id.clone(),
             network: known.map_or_else(new_name, |home| home.network.clone()),
             has_volumes: has_volumes || known.is_some_and(|home| home.has_volumes),
+            saved: known.map(|home| home.saved.clone()).unwrap_or_default(),
+            restoring: known.map(|home| home.restoring.clone()).unwrap_or_default(),
+            incarnations: known.map(|home| home.incarnations.clone()).unwrap_or_default(),
+            addresses: known.map(|home| home.addresses.clone()).unwrap_or_default(),
         };
         if known != Some(&home) {
             Arc::make_mut(&mut self.images.projects).insert(project.clone(), home);
@@ -305,54 +339,11 @@ impl State {
                 "`{name}` is not an engine of the image policy: `quorate pool images` lists them"
             )));
         };
+        self.check_saves_succeed(project)?;
+        self.renew_volumes(project, engine.id);
         // An admin names the engine in advance because the data is already there.
         self.set_home(project, &engine, is_new);
         self.gather_project(project, engine.id, None);
         Ok(Outcome::Done)
-    }
-
-    /// Whether another container of the same agent may have a port that this one publishes. The engine itself reports a conflict
-    /// with anything else.
-    #[doc(hidden)]
-    pub fn waits_for_port(&self, pool: &Pool, number: u64) -> bool {
-        let Some((container, member)) = pool.container.as_ref().zip(pool.members.get(&number)) else {
-            return false;
-        };
-        let clashes = |other: &&Arc<Pool>| {
-            let mut theirs = other.container.iter().flat_map(|one| one.host_ports());
-            other.spec.service_agent() == pool.spec.service_agent()
-                && theirs.any(|port| container.host_ports().any(|own| own == port))
-        };
-        self.pool_container(pool, number).is_none()
-            && self.pools().filter(clashes).any(|other| {
-                other.members.iter().any(|(at, one)| {
-                    one.engine == member.engine && (one.leaving || self.pool_container(other, *at).is_some())
-                })
-            })
-    }
-
-    /// Whether a container is created and can start as soon as its predecessor is removed.
-    #[doc(hidden)]
-    pub fn is_prepared(&self, pool: &Pool, number: u64) -> bool {
-        let member = pool.members.get(&number);
-        // On an engine that is gone it must fail like any other, or its project could never move.
-        let is_connected = |id| {
-            self.engine(id)
-                .is_some_and(|engine| engine.state == EngineState::Connected)
-        };
-        member.is_some_and(|one| one.is_prepared && !one.leaving && is_connected(one.engine))
-            && self.waits_for_port(pool, number)
-    }
-
-    /// The number of a pool's prepared container.
-    pub(crate) fn prepared_member(&self, pool: &Pool) -> Option<u64> {
-        pool.staying().find(|number| self.is_prepared(pool, *number))
-    }
-
-    /// Whether the container for a spec only waits for the agent's old container to be removed.
-    pub(in crate::state) fn has_prepared_container(&self, spec: &AgentSpec) -> bool {
-        let key = spec.has_host_port().then(|| spec.image_key()).flatten();
-        let pool = key.and_then(|key| self.image_pool(&key));
-        pool.is_some_and(|pool| self.prepared_member(pool).is_some())
     }
 }

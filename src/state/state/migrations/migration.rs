@@ -165,7 +165,7 @@ impl State {
         // the cutover.
         let overlaps = [Some(&agent.spec), self.spec_of(&source)]
             .into_iter()
-            .all(|spec| spec.is_some_and(|spec| spec.may_overlap() && !spec.has_state_dir()));
+            .all(|spec| spec.is_some_and(|spec| spec.may_overlap() && !spec.has_saves()));
         self.put_migration(Migration {
             id,
             replica,

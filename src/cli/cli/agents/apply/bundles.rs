@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     cli::agents::Replacement,
     model::{CheckpointPolicy, HostInfo},
-    project::drafts::SOURCE_LABEL,
+    project::drafts::{DEPLOYMENT_LABEL, SOURCE_LABEL},
 };
 
 /// Copies an agent's bundles or uploaded image to its new spec, with the constraints on the platform that its dependencies were built for.
@@ -24,14 +24,16 @@ pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement
     };
     wanted["bundles"] = bundles.clone();
     // Kept files are in the state directory.
-    if bundles["kept_files"][0].is_string() {
+    if bundles["kept_files"][0].is_string() && current["checkpoint"]["directory"] == true {
         if wanted["checkpoint"].is_null() {
             wanted["checkpoint"] = json!(CheckpointPolicy::default());
         }
         wanted["checkpoint"]["directory"] = true.into();
     }
-    if let Some(source) = current["labels"].get(SOURCE_LABEL) {
-        wanted["labels"][SOURCE_LABEL] = source.clone();
+    for label in [SOURCE_LABEL, DEPLOYMENT_LABEL] {
+        if let Some(value) = current["labels"].get(label) {
+            wanted["labels"][label] = value.clone();
+        }
     }
     if bundles["dependencies"].is_null() {
         return;

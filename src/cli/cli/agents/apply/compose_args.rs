@@ -9,7 +9,11 @@ use crate::{
     cli::CliError,
     client::{Client, ClientError},
     prefix::Prefix,
-    project::compose::{Cluster, ComposeOptions, Prepared, Services},
+    project::{
+        compose::{Cluster, ComposeOptions, Prepared, Services},
+        drafts::files,
+    },
+    terminal::units::seconds,
 };
 
 /// The options for Compose files.
@@ -27,6 +31,12 @@ pub struct ComposeArgs {
     /// Also publish the ports that existing agents have not published so far
     #[arg(long, help_heading = "Compose")]
     publish: bool,
+    /// Save the services' volumes, so that they are in backups and follow the project [default: for a new project]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Compose")]
+    keep_files: Option<bool>,
+    /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
+    #[arg(long, value_name = "TIME", value_parser = seconds, help_heading = "Compose")]
+    move_after: Option<u64>,
     /// The namespace of the project, and of the spec files that are applied with it.
     #[arg(skip)]
     pub(in crate::cli) prefix: Prefix,
@@ -53,7 +63,8 @@ impl ComposeArgs {
         if services.names().next().is_none() {
             return Ok(Prepared::default());
         }
-        let cluster = read_cluster(client, &services).await?;
+        let version = client.cluster_status().await?.version;
+        let cluster = read_cluster(client, &services, version >= 3).await?;
         let own = source::of(&services).await;
         source::report_undeclared(client, &services, own.as_deref()).await;
         let mut prepared = self
@@ -65,12 +76,51 @@ impl ComposeArgs {
                 source::label(spec, own);
             }
         }
+        self.keep_volumes(&cluster, &mut prepared, version >= 4);
         Ok(prepared)
+    }
+
+    /// Sets the `files` of the services. A project that saves no volume yet is unchanged without a flag.
+    fn keep_volumes(&self, cluster: &Cluster, prepared: &mut Prepared, is_supported: bool) {
+        let mut existing = cluster
+            .agents
+            .values()
+            .filter(|spec| files::may_have_volumes(spec));
+        let is_default =
+            is_supported && (existing.clone().next().is_none() || existing.any(|spec| spec.keeps_files()));
+        let mut specs = Vec::from_iter(prepared.agents.iter_mut().map(|(spec, ..)| spec));
+        for spec in &mut specs {
+            let (is_suited, is_own) = (
+                files::may_have_volumes(spec) && files::is_default_for(spec),
+                spec.files.is_some(),
+            );
+            let current = cluster.agents.get(&spec.name).map(|current| &**current);
+            let is_asked = self.keep_files.is_some() || self.move_after > Some(0);
+            files::choose(
+                spec,
+                current,
+                is_suited && (is_asked || is_default && !current.is_some_and(files::may_have_volumes)),
+            );
+            if let Some(files) = &mut spec.files {
+                files.keep = self.keep_files.filter(|_| !is_own).unwrap_or(files.keep);
+                let seconds = self
+                    .move_after
+                    .map(|seconds| seconds.try_into().unwrap_or(u32::MAX));
+                files.move_after_seconds = seconds.or(files.move_after_seconds);
+            }
+        }
+        // Only a service that is alone in its file has no host name.
+        let is_whole = specs
+            .iter()
+            .flat_map(|spec| &spec.container)
+            .all(|one| one.aliases.is_empty());
+        files::fit_volumes(&mut specs, is_whole)
+            .iter()
+            .for_each(|line| eprintln!("{line}"));
     }
 }
 
-async fn read_cluster(client: &Client, services: &Services) -> Result<Cluster, ClientError> {
-    let is_v3 = client.cluster_status().await?.version >= 3;
+async fn read_cluster(client: &Client, services: &Services, is_v3: bool) -> Result<Cluster, ClientError> {
     let policy = match is_v3 {
         true => client.image_policy().await?.policy,
         false => None,

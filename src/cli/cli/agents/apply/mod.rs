@@ -7,6 +7,7 @@
 mod bundles;
 mod compose_args;
 mod diff;
+mod source;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -305,6 +306,10 @@ impl Object {
                 let mut found = Replacement::of(client, spec).await?;
                 if let Some(found) = found.as_mut().filter(|_| *keeps_bundles) {
                     bundles::keep_bundles(found);
+                } else if let Some(found) = &mut found
+                    && let Some(warning) = source::reconcile(&found.current, &mut found.wanted)
+                {
+                    eprintln!("warning: {}", escaped(&warning));
                 }
                 Ok(found)
             }
@@ -366,7 +371,7 @@ impl Apply {
                 let invocation = Invocation {
                     copied_files,
                     is_strict_apply: !self.files.compose.ignore_unsupported,
-                    yes: false,
+                    ..Invocation::default()
                 };
                 found.check_data(client, self.discard, invocation).await?;
             }

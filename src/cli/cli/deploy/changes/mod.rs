@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{AgentSpec, text::escaped},
-    project::drafts::{SOURCE_LABEL, release::own_command},
+    project::drafts::{DEPLOYMENT_LABEL, SOURCE_LABEL, release::own_command},
 };
 
 /// The most characters of a value that are shown.
@@ -39,6 +39,7 @@ fn comparable(spec: &AgentSpec) -> Value {
     (whole["image_digest"], whole["image_upload"]) = (Value::Null, Value::Null);
     whole["keep_files"] = json!(spec.kept_files());
     whole["labels"][SOURCE_LABEL] = Value::Null;
+    whole["labels"][DEPLOYMENT_LABEL] = Value::Null;
     whole
 }
 

@@ -2,7 +2,9 @@
 
     serve.py asgi|wsgi MODULE:APP [--dir DIR] [--port PORT] [ARGS...]
     serve.py gradio|mcp FILE|MODULE|SCRIPT [--port PORT] [ARGS...]
-    serve.py streamlit-app FILE [--port PORT] [ARGS...]
+    serve.py streamlit-app|chainlit|langgraph FILE [--port PORT] [ARGS...]
+    serve.py adk DIR [--port PORT] [ARGS...]
+    serve.py adk-agent NAME/FILE [--port PORT] [ARGS...]
     serve.py mcp-stdio MODULE:SERVER
     serve.py gunicorn|uvicorn|streamlit ARGS...
 
@@ -18,6 +20,7 @@ import runpy
 import shutil
 import subprocess
 import sys
+import tempfile
 from glob import glob
 from importlib import import_module
 from importlib.util import find_spec
@@ -48,8 +51,8 @@ if "sqlite" in database.get("ENGINE", "") and path.startswith(code + os.sep) and
     if not os.access(code, os.W_OK):
         print("quorate: the SQLite database is beside read-only code, so it is not migrated")
         sys.exit()
-    if not os.path.islink(path):
-        print("quorate: the SQLite database is lost when the replica is replaced; list it in `keep_files` in quorate.toml")
+    if not os.path.islink(path) and not os.path.exists(code + ".index"):
+        print("quorate: the SQLite database is lost when the replica is replaced; deploy with --keep-files")
     try:
         os.environ.get("QUORATE_SKIP_MIGRATE") or call_command("migrate", interactive=False, verbosity=0)
     except (Exception, SystemExit):
@@ -280,6 +283,46 @@ def prepare_gradio(host: str, port: int) -> None:
     blocks.launch, routes.get_root_url = launch, root_url
 
 
+def adk_parent(target: str) -> str:
+    """ADK imports an agent by its folder's name, and `code` is a standard module. It rejects a link to the whole folder."""
+    name, file = target.split("/")
+    parent = os.path.realpath(".quorate/agents" if os.access(".quorate", os.W_OK) else tempfile.mkdtemp())
+    folder = os.path.join(parent, f"{name}_app" if find_spec(name) else name)
+    if file.endswith(".yaml"):
+        # The files that a configuration refers to must really be inside its folder.
+        shutil.copytree(".", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".quorate"))
+        return parent
+    os.makedirs(folder, exist_ok=True)
+    entries = {entry: entry for entry in os.listdir() if entry not in (".quorate", ".adk")}
+    for link, entry in {"agent.py": file, **entries}.items():
+        if not os.path.lexists(os.path.join(folder, link)):
+            os.symlink(os.path.relpath(entry, folder), os.path.join(folder, link))
+    return parent
+
+
+def adk_on_socket(config: Any) -> None:
+    """ADK rejects the gateway's host name. Only the runner can connect to the socket, and the gateway has checked `Origin`."""
+    app = config.loaded_app
+
+    async def call(scope: dict[str, Any], receive: Any, send: Any) -> None:
+        headers = [pair for pair in scope.get("headers", ()) if pair[0] not in (b"host", b"origin")]
+        await app({**scope, "headers": [(b"host", b"localhost"), *headers]}, receive, send)
+
+    config.loaded_app, config.uds = call, os.environ["QUORATE_LISTEN_SOCKET"]
+
+
+def serve_agents(kind: str, target: str, args: list[str]) -> None:
+    if kind == "chainlit":
+        module("chainlit.cli").cli(["run", target, "--headless", *args], prog_name="chainlit")
+    elif kind == "langgraph":
+        note("using LangGraph's development server, whose threads are not durable")
+        line = ["dev", "--config", target, "--no-browser", "--no-reload", "--allow-blocking", *args]
+        module("langgraph_cli.cli").cli(line, prog_name="langgraph")
+    else:
+        parent = adk_parent(target) if kind == "adk-agent" else os.path.abspath(target)
+        module("google.adk.cli").main(["api_server", "--no-reload", *args, parent], prog_name="adk")
+
+
 def take(args: list[str], option: str) -> str | None:
     """Removes an option from the front, and returns its value."""
     if args[:1] != [option]:
@@ -305,6 +348,10 @@ def serve(kind: str, target: str, args: list[str]) -> None:
         serve_wsgi(target, host, port, args)
     elif kind == "streamlit-app":
         streamlit(["run", target, "--server.address", host, "--server.port", str(port), *args])
+    elif kind in ("chainlit", "langgraph", "adk", "adk-agent"):
+        if kind.startswith("adk") and not given:
+            after_uvicorn_loads(adk_on_socket)
+        serve_agents(kind, target, ["--host", host, "--port", str(port), *args])
     elif kind == "mcp-stdio":
         load(target).run()
     else:

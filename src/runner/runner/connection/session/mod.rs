@@ -311,6 +311,12 @@ impl<'a> Session<'a> {
                 }
                 Ok(())
             }
+            FromManager::CarryOver { placement, files } => {
+                if let Some(supervisor) = &mut self.runner.supervisor {
+                    supervisor.carry_over(placement, files);
+                }
+                Ok(())
+            }
             FromManager::OutputAck => {
                 self.output.iter().for_each(TailUpload::acknowledge);
                 Ok(())

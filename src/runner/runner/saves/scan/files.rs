@@ -53,7 +53,7 @@ impl Stamp {
     }
 }
 
-pub(in crate::runner::saves) fn open_root(root: &Path) -> io::Result<File> {
+pub(in crate::runner) fn open_root(root: &Path) -> io::Result<File> {
     File::options()
         .read(true)
         .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
@@ -68,13 +68,13 @@ pub(super) fn present<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>>
     }
 }
 
-pub(in crate::runner::saves) fn stat(parent: &File, name: &OsStr) -> io::Result<Option<(FileType, Stat)>> {
+pub(in crate::runner) fn stat(parent: &File, name: &OsStr) -> io::Result<Option<(FileType, Stat)>> {
     let stat = present(statat(parent, name, AtFlags::SYMLINK_NOFOLLOW))?;
     Ok(stat.map(|stat| (FileType::from_raw_mode(stat.st_mode), stat)))
 }
 
 /// Opens an entry if it has this type.
-pub(in crate::runner::saves) fn open(
+pub(in crate::runner) fn open(
     parent: &File,
     name: &OsStr,
     kind: FileType,
@@ -89,7 +89,10 @@ pub(in crate::runner::saves) fn open(
 }
 
 /// Opens the directory that has `path`, and returns it with the entry's name.
-pub(super) fn open_parent<'a>(root: &File, path: &'a Path) -> io::Result<Option<(File, &'a OsStr)>> {
+pub(in crate::runner) fn open_parent<'a>(
+    root: &File,
+    path: &'a Path,
+) -> io::Result<Option<(File, &'a OsStr)>> {
     let mut parent = root.try_clone()?;
     for name in path.parent().into_iter().flatten() {
         let Some((next, _)) = open(&parent, name, FileType::Directory)? else {
@@ -101,7 +104,7 @@ pub(super) fn open_parent<'a>(root: &File, path: &'a Path) -> io::Result<Option<
 }
 
 /// The sorted names in a directory, up to one more than the limit.
-pub(in crate::runner::saves) fn list(dir: &File) -> io::Result<Vec<OsString>> {
+pub(in crate::runner) fn list(dir: &File) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in present(Dir::read_from(dir))?
         .into_iter()
@@ -129,7 +132,13 @@ pub(super) fn await_renames(dir: &File) -> io::Result<()> {
 /// and SQLite rebuilds it after a crash.
 pub(super) fn is_sqlite_index(parent: &File, name: &OsStr) -> bool {
     let database = name.as_bytes().strip_suffix(b"-shm").map(OsStr::from_bytes);
-    let database = database.filter(|name| matches!(stat(parent, name), Ok(Some((FileType::RegularFile, _)))));
+    database.is_some_and(|name| is_sqlite(parent, name))
+}
+
+/// Whether a file starts with the [header](https://www.sqlite.org/fileformat.html#magic_header_string) of an SQLite database.
+pub(in crate::runner) fn is_sqlite(parent: &File, name: &OsStr) -> bool {
+    let database =
+        Some(name).filter(|name| matches!(stat(parent, name), Ok(Some((FileType::RegularFile, _)))));
     let (file, mut header) = (
         database.and_then(|name| open(parent, name, FileType::RegularFile).ok()?),
         [0; 16],

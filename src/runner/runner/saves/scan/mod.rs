@@ -3,14 +3,14 @@
 //! The program may change the directory meanwhile. That never fails a scan: it raises events, and the next scan corrects the draft.
 //! Sockets, pipes and devices are left out, and each name of a hard link is a file of its own.
 
-pub(super) mod files;
+pub(in crate::runner) mod files;
+mod regular;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     ffi::OsStr,
     fs::File,
     io,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -23,10 +23,15 @@ use rustix::{
 use self::files::Stamp;
 use super::{draft::Draft, watch::Subscription};
 use crate::{
-    archive::MAX_PATH_BYTES,
-    model::save::MAX_SAVE_BYTES,
-    runner::checkpoints::flush::Flush,
-    save_format::{self, Entry},
+    archive::{DIRECTORY_MODES, MAX_PATH_BYTES},
+    runner::{
+        checkpoints::flush::Flush,
+        kept::{
+            index::DELETED,
+            scope::{CACHE_TAG, Scope},
+        },
+    },
+    save_format::{Entry, Owner},
 };
 
 /// The deepest nesting of directories. Each level holds an open file.
@@ -84,6 +89,7 @@ struct Seen {
 /// A state directory, and what is known of its entries.
 pub(super) struct Scanner {
     pub root: PathBuf,
+    pub scope: Scope,
     pub draft: Draft,
     pub watch: Subscription,
     /// The files and directories whose changes were read, and may not be on the disk yet.
@@ -94,18 +100,18 @@ pub(super) struct Scanner {
     seen: HashMap<Arc<Path>, Seen>,
     /// The names of each inode in `seen`.
     names: BTreeSet<(u64, Arc<Path>)>,
-    /// The number of the current scan, the directory's owner then, and the bytes that it has read.
+    /// The number of the current scan, and the bytes that it has read.
     scan: u64,
-    owner: u32,
     bytes_read: u64,
     /// The files whose other names the current scan has marked.
     linked: BTreeSet<(u64, Check)>,
 }
 
 impl Scanner {
-    pub(super) fn new(root: PathBuf, draft: Draft, watch: Subscription) -> Self {
+    pub(super) fn new(root: PathBuf, scope: Scope, draft: Draft, watch: Subscription) -> Self {
         Self {
             root,
+            scope,
             draft,
             watch,
             flush: Flush::default(),
@@ -114,7 +120,6 @@ impl Scanner {
             seen: HashMap::new(),
             names: BTreeSet::new(),
             scan: 0,
-            owner: 0,
             bytes_read: 0,
             linked: BTreeSet::new(),
         }
@@ -139,8 +144,11 @@ impl Scanner {
     pub(super) fn mark_if_changed(&mut self, inode: u64) {
         for path in self.names_of(inode) {
             let stamp = || {
-                let (parent, name) =
-                    files::open_parent(&files::open_root(&self.root).ok()?, &path).ok()??;
+                let parent = self
+                    .scope
+                    .open_parent(&files::open_root(&self.root).ok()?, &path)
+                    .ok()??;
+                let name = path.file_name()?;
                 Some(Stamp::of(&files::stat(&parent, name).ok()??.1))
             };
             if stamp() != self.seen.get(&path).map(|seen| seen.stamp) {
@@ -182,9 +190,12 @@ impl Scanner {
 
     /// Brings the dirty paths up to date, and returns the number of bytes that it read.
     pub(super) fn scan(&mut self) -> Result<u64, ScanError> {
-        let opened = files::open_root(&self.root).and_then(|root| Ok((root.metadata()?.uid(), root)));
-        let (owner, root) = opened.map_err(failed(Path::new("")))?;
-        (self.scan, self.owner, self.bytes_read) = (self.scan + 1, owner, 0);
+        let root = files::open_root(&self.root).map_err(failed(Path::new("")))?;
+        (self.scan, self.bytes_read) = (self.scan + 1, 0);
+        // No watched parent reports a change of their owners or permissions.
+        for name in Vec::<Arc<Path>>::from_iter(self.scope.places().map(|(name, _)| name.into())) {
+            self.mark(name, Check::Mode);
+        }
         if self.watch.watch_root(&root) && self.scan > 1 {
             self.mark_all(Check::Stamp);
         }
@@ -202,9 +213,14 @@ impl Scanner {
         };
         let has_parent = above.as_os_str().is_empty()
             || matches!(self.draft.tree().get(above), Some(Entry::Directory { .. }));
-        match files::open_parent(root, path).map_err(failed(path))? {
-            Some((parent, name)) if has_parent => {
-                self.visit(&parent, name, path, check)?;
+        match self.scope.open_parent(root, path).map_err(failed(path))? {
+            Some(parent)
+                if has_parent && path.ends_with(CACHE_TAG) && self.scope.is_cache(&parent, above) =>
+            {
+                self.mark(above.into(), Check::Mode)
+            }
+            Some(parent) if has_parent => {
+                self.visit(&parent, path, check)?;
                 files::await_renames(&parent).map_err(failed(path))?;
             }
             // The parent has been moved or removed, and its event may not be queued yet.
@@ -217,7 +233,7 @@ impl Scanner {
 
     fn visit_children(&mut self, dir: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
         self.watch.watch(dir, path);
-        let names = files::list(dir).map_err(failed(path))?;
+        let names = self.scope.list(dir, path).map_err(failed(path))?;
         let is_listed = |child: &Path| {
             names
                 .binary_search_by(|name| Some(&**name).cmp(&child.file_name()))
@@ -228,37 +244,55 @@ impl Scanner {
             self.set(dir, &gone, None)?;
         }
         for name in &names {
-            self.visit(dir, name, &path.join(name).into(), check)?;
+            self.visit(dir, &path.join(name).into(), check)?;
         }
         files::await_renames(dir).map_err(failed(path))
     }
 
-    fn visit(
-        &mut self,
-        parent: &File,
-        name: &OsStr,
-        path: &Arc<Path>,
-        check: Check,
-    ) -> Result<(), ScanError> {
-        let entry = match files::stat(parent, name).map_err(failed(path))? {
+    fn visit(&mut self, parent: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
+        let name = &self.scope.locate(path);
+        let found = files::stat(parent, name).map_err(failed(path))?;
+        let entry = match found {
+            _ if self
+                .scope
+                .excludes(path, matches!(found, Some((FileType::Directory, _)))) =>
+            {
+                None
+            }
             Some((FileType::Directory, _)) => return self.visit_directory(parent, name, path, check),
             Some((FileType::RegularFile, stat)) if !files::is_sqlite_index(parent, name) => {
-                if self.is_unchanged(path, &stat, check) {
-                    return Ok(());
-                }
-                self.read_file(parent, name, path, check)?
+                return self.visit_file(parent, name, path, &stat, check);
             }
-            Some((FileType::Symlink, _)) => match readlinkat(parent, name, Vec::new()) {
-                // It is no longer a link.
-                Err(Errno::INVAL | Errno::NOENT) => None,
-                Err(error) => return Err(failed(path)(error.into())),
-                Ok(target) => Some(Entry::Link {
-                    target: target.into_bytes().into(),
-                }),
-            },
+            Some((FileType::Symlink, stat))
+                if !self
+                    .scope
+                    .is_original(parent, path, &stat)
+                    .map_err(failed(path))? =>
+            {
+                match readlinkat(parent, name, Vec::new()) {
+                    // It is no longer a link.
+                    Err(Errno::INVAL | Errno::NOENT) => None,
+                    Err(error) => return Err(failed(path)(error.into())),
+                    Ok(target) => Some(Entry::Link {
+                        target: target.into_bytes().into(),
+                        owner: self.owner_of(path, &stat),
+                    }),
+                }
+            }
+            None if self.scope.is_bundled(path) => Some(Entry::Link {
+                target: DELETED.into(),
+                owner: Owner::default(),
+            }),
             _ => None,
         };
         self.set(parent, path, entry)
+    }
+
+    fn owner_of(&self, path: &Path, stat: &Stat) -> Owner {
+        match self.scope.is_in_volume(path) {
+            true => (stat.st_uid, stat.st_gid),
+            false => Owner::default(),
+        }
     }
 
     fn visit_directory(
@@ -268,7 +302,8 @@ impl Scanner {
         path: &Arc<Path>,
         check: Check,
     ) -> Result<(), ScanError> {
-        let Some((dir, stat)) = files::open(parent, name, FileType::Directory).map_err(failed(path))? else {
+        let opened = files::open(parent, name, FileType::Directory).map_err(failed(path))?;
+        let Some((dir, stat)) = opened.filter(|(dir, _)| !self.scope.is_cache(dir, path)) else {
             return self.set(parent, path, None);
         };
         if path.components().count() > MAX_DEPTH {
@@ -277,7 +312,13 @@ impl Scanner {
         let (old, new) = (
             self.draft.tree().get(path),
             Entry::Directory {
-                mode: stat.st_mode & 0o777,
+                mode: stat.st_mode
+                    & if self.scope.is_in_volume(path) {
+                        DIRECTORY_MODES
+                    } else {
+                        0o777
+                    },
+                owner: self.owner_of(path, &stat),
             },
         );
         let was_directory = matches!(old, Some(Entry::Directory { .. }));
@@ -291,92 +332,8 @@ impl Scanner {
         self.visit_children(&dir, path, check)
     }
 
-    /// Whether a file need not be read.
-    fn is_unchanged(&mut self, path: &Arc<Path>, stat: &Stat, check: Check) -> bool {
-        let stamp = Stamp::of(stat);
-        if check == Check::Restored
-            && matches!(self.draft.tree().get(path), Some(Entry::File(file)) if file.size == stamp.size)
-        {
-            self.remember(
-                path,
-                Seen {
-                    stamp,
-                    is_settled: stamp.is_settled(),
-                    scan: self.scan,
-                },
-            );
-        }
-        // A file that has changed since this scan read it belongs to the next one.
-        self.seen.get(path).is_some_and(|seen| {
-            seen.scan == self.scan || check <= Check::Stamp && seen.is_settled && seen.stamp == stamp
-        })
-    }
-
-    fn read_file(
-        &mut self,
-        parent: &File,
-        name: &OsStr,
-        path: &Arc<Path>,
-        check: Check,
-    ) -> Result<Option<Entry>, ScanError> {
-        let Some((file, stat)) = files::open(parent, name, FileType::RegularFile).map_err(failed(path))?
-        else {
-            return Ok(None);
-        };
-        let (stamp, before) = (Stamp::of(&stat), self.seen.get(path).copied());
-        let is_settled = stamp.is_settled();
-        if stat.st_nlink > 1 && stat.st_uid != self.owner {
-            return Err(refused(path, "is a hard link to another user's file"));
-        }
-        if stamp.size > MAX_SAVE_BYTES {
-            return Err(ScanError::TooLarge);
-        }
-        let old = self
-            .draft
-            .tree()
-            .get(path)
-            .map(|entry| entry.blocks().to_vec())
-            .unwrap_or_default();
-        let (blocks, size) = files::read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
-        self.bytes_read += size;
-
-        let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);
-        if !has_same_stamp || blocks != old {
-            self.flush.add(&file);
-            // A write raises an event only for the name through which the file was opened.
-            if stat.st_nlink > 1 {
-                self.mark_other_names(stamp.inode, Check::Content);
-            }
-        }
-        if before.is_none_or(|before| before.stamp.inode != stamp.inode) {
-            self.flush.add(parent);
-        }
-        if check == Check::Audit && has_same_stamp && blocks != old {
-            self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
-        }
-        self.remember(
-            path,
-            Seen {
-                stamp,
-                is_settled,
-                scan: self.scan,
-            },
-        );
-        let (mode, modified) = (stat.st_mode & 0o777, stat.st_mtime.try_into().unwrap_or(0));
-        Ok(Some(Entry::File(save_format::File {
-            mode,
-            modified,
-            size,
-            blocks,
-        })))
-    }
-
     fn set(&mut self, parent: &File, path: &Arc<Path>, entry: Option<Entry>) -> Result<(), ScanError> {
-        let target = if let Some(Entry::Link { target }) = &entry {
-            target.len()
-        } else {
-            0
-        };
+        let target = entry.as_ref().map_or(0, |entry| entry.target().len());
         if entry.is_some() && path.as_os_str().len().max(target) > MAX_PATH_BYTES {
             self.forget(path);
             return Err(refused(path, "has a path or link target of more than 1024 bytes"));

@@ -1,6 +1,7 @@
 //! Saves real directories into memory, and compares each restore with the original.
 
 mod cuts;
+mod kept;
 mod property;
 
 use std::{
@@ -68,7 +69,13 @@ impl Replica {
         static WATCHER: std::sync::LazyLock<Arc<Watcher>> = std::sync::LazyLock::new(Arc::default);
         let (home, watcher) = (tempfile::tempdir().unwrap(), WATCHER.clone());
         fs::create_dir(home.path().join("state")).unwrap();
-        let tracker = Tracker::new(&watcher, &home.path().join("state"), Tree::default(), true);
+        let tracker = Tracker::new(
+            &watcher,
+            &home.path().join("state"),
+            Default::default(),
+            Tree::default(),
+            true,
+        );
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         Self {
             home,

@@ -130,7 +130,13 @@ fn apply(replica: &mut Replica, program: &mut Option<Program>, step: Step) -> io
                 fs::rename(replica.restore(), replica.path("")).unwrap();
             }
             let (_, tree) = replica.load();
-            replica.tracker = Tracker::new(&replica.watcher, &replica.path(""), tree, is_restored);
+            replica.tracker = Tracker::new(
+                &replica.watcher,
+                &replica.path(""),
+                Default::default(),
+                tree,
+                is_restored,
+            );
         }
     }
     Ok(())

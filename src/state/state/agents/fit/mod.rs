@@ -239,7 +239,7 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.needs_runner_0_3() && !capabilities.is_0_3_or_later() {
             return Err(FilterFailure::RunnerBefore03);
         }
-        if !capabilities.is_0_4_or_later() && self.needs_runner_0_4() {
+        if !capabilities.is_0_4_or_later() && (self.spec.keeps_files() || self.needs_runner_0_4()) {
             return Err(FilterFailure::RunnerBefore04);
         }
         self.anti_affinity(offer.container)?;

@@ -14,6 +14,10 @@ use crate::{
 /// Fields that cannot reach another namespace, with the reason.
 const HARMLESS: &[(&str, &str)] = &[
     (
+        "files.keep files.exclude files.exclude_volumes files.move_after_seconds",
+        "it saves and moves only what the agent can write to",
+    ),
+    (
         "command args env working_dir clean_env local_api output kind restart on_disconnect stop_grace_seconds stop_signal \
          timeout_seconds progress_seconds drain_seconds sleep_after_seconds configs.env configs.on_change secrets.env \
          secrets.on_change bundles.git_commit bundles.writable bundles.released bundles.kept_files image_upload.released",

@@ -119,6 +119,7 @@ impl SpecCheck<'_> {
             expose,
             container,
             depends_on,
+            files: _,
             // These concern only the agent's own processes and data.
             command: _,
             args: _,

@@ -1,0 +1,201 @@
+//! Sets the `files` of a deployment's agents, and reports what their replicas keep.
+
+use std::{path::Path, time::Duration};
+
+use tokio::time::timeout;
+
+use super::Deployment;
+use crate::{
+    archive,
+    cli::{CliError, agents::find, output::all_pages},
+    client::{Client, Page},
+    model::{AgentKind, AgentSpec, FILES_NOTE, text::escaped},
+    project::{
+        directory::Settings,
+        drafts::{Draft, databases, files},
+        infer::Sources,
+    },
+};
+
+/// The bounds on listing a new agent's first save, and the number of its files that are named.
+const LISTED_BYTES: u64 = 8 << 20;
+const LISTED_WITHIN: Duration = Duration::from_secs(2);
+const NAMED_FILES: usize = 5;
+
+impl Deployment<'_> {
+    /// Whether an agent could run with kept files wherever it can without them.
+    async fn supports_files(&self, spec: &AgentSpec) -> Result<bool, CliError> {
+        let client = &self.context.client;
+        let Some(status) = self.lookup(client.cluster_status()).await? else {
+            return Ok(true);
+        };
+        if status.version < 4 || spec.container.is_some() || spec.keeps_files() {
+            return Ok(status.version >= 4);
+        }
+        // If they cannot be listed, an old runner shows in the reason of the waiting replica.
+        let all = all_pages(Page::default(), async |page: &Page| client.containers(page).await).await;
+        Ok(all
+            .iter()
+            .flat_map(|all| &all.items)
+            .all(|one| one.fenced || one.capabilities.is_0_4_or_later()))
+    }
+
+    /// Sets `files` and `keep_files` of an agent that has its bundles.
+    pub(super) async fn keep_files(
+        &self,
+        settings: &Settings,
+        sources: &Sources<'_>,
+        draft: &mut Draft,
+    ) -> Result<(), CliError> {
+        let spec = &mut draft.spec;
+        let agent = self
+            .lookup(find(&self.context.client, &spec.name))
+            .await?
+            .flatten();
+        let current = agent.as_ref().map(|agent| &*agent.spec);
+        let earlier = current.map_or(&[][..], AgentSpec::kept_files);
+        let mut listed = settings.keep_files.clone().unwrap_or_else(|| earlier.to_vec());
+        let added = Vec::from_iter(listed.iter().filter(|file| !earlier.contains(file)));
+        // Only `files` carries a newly listed file over from the running replica.
+        let is_wanted = !added.is_empty()
+            || current.is_none()
+                && settings.keep_files.is_none()
+                && spec.has_writable_code()
+                && files::is_default_for(spec)
+                && (spec.has_state_dir() || !files::uses_checkpoints(sources));
+        files::choose(spec, current, false);
+        let is_supported = self.supports_files(spec).await?;
+        files::choose(spec, current, is_wanted && is_supported);
+        // A database that was downloaded to become the first content is usually ignored by Git.
+        for file in added
+            .iter()
+            .flat_map(|file| [file.to_string(), format!("{file}-wal")])
+        {
+            if sources.dir.join(&file).is_file()
+                && !sources.listing.has(&file)
+                && !(current.is_some() && spec.keeps_files())
+            {
+                eprintln!(
+                    "warning: {} is not bundled, so the agent starts without its content; list it in `include` to start with it",
+                    escaped(&file)
+                );
+            }
+        }
+        let may_infer = spec.files.is_none()
+            && spec.has_writable_code()
+            && settings.keep_files.is_none()
+            && settings.agents.is_none();
+        if may_infer && (current.is_none() || !listed.is_empty()) {
+            for file in databases::find(sources, draft) {
+                if !listed.contains(&file) && listed.len() < databases::MAX_DATABASES {
+                    eprintln!(
+                        "inferred `keep_files`: {}; set it in quorate.toml if the program opens another path",
+                        escaped(&file)
+                    );
+                    listed.push(file);
+                }
+            }
+        }
+        let spec = &mut draft.spec;
+        if let Some(bundles) = spec.bundles.as_mut().filter(|_| !listed.is_empty()) {
+            bundles.kept_files = listed;
+            // A state directory would take the place of the local API's checkpoint.
+            if !(spec.keeps_files() && current.is_some_and(|current| !current.has_state_dir())) {
+                spec.checkpoint.get_or_insert_default().directory = true;
+            }
+        }
+        let is_news = match spec.keeps_files() {
+            true => !current.is_some_and(AgentSpec::keeps_files),
+            false => spec.has_writable_code() && spec.kind == AgentKind::Service,
+        };
+        if is_news {
+            eprintln!("{}", files::describe(spec, is_supported));
+        }
+        Ok(())
+    }
+
+    /// Sets `files` of the agents of a Dockerfile.
+    pub(super) async fn keep_volumes(&self, drafts: &mut [Draft]) -> Result<(), CliError> {
+        for Draft { spec, .. } in &mut *drafts {
+            let agent = self
+                .lookup(find(&self.context.client, &spec.name))
+                .await?
+                .flatten();
+            let has_volumes = files::may_have_volumes(spec);
+            let is_wanted = agent.is_none()
+                && has_volumes
+                && files::is_default_for(spec)
+                && self.supports_files(spec).await?;
+            files::choose(spec, agent.as_ref().map(|agent| &*agent.spec), is_wanted);
+            if !has_volumes && spec.kind == AgentKind::Service {
+                eprintln!(
+                    "agent {} loses the files that it writes at an update or a move; a `VOLUME` in the Dockerfile keeps them",
+                    spec.name
+                );
+            }
+        }
+        fit_volumes(drafts.iter_mut());
+        Ok(())
+    }
+}
+
+pub(super) fn fit_volumes<'a>(drafts: impl Iterator<Item = &'a mut Draft>) {
+    let mut specs = Vec::from_iter(drafts.map(|draft| &mut draft.spec));
+    // A project that is not named after its agent may have others.
+    let is_whole = specs.iter().all(|spec| {
+        spec.container
+            .iter()
+            .all(|one| *one.project == spec.name.replace('.', "_"))
+    });
+    files::fit_volumes(&mut specs, is_whole)
+        .iter()
+        .for_each(|line| eprintln!("{line}"));
+}
+
+/// Prints what the runners report about the files of a deployed agent, and what a new one has written.
+pub(super) async fn report(client: &Client, name: &str, is_new: bool) {
+    for replica in client
+        .agent(name)
+        .await
+        .iter()
+        .flat_map(|agent| &agent.replicas)
+        .take(NAMED_FILES)
+    {
+        let notes = replica
+            .reason
+            .split("; ")
+            .filter_map(|clause| clause.strip_prefix(FILES_NOTE));
+        notes.for_each(|note| eprintln!("{name}/{}: {}", replica.ordinal, escaped(note)));
+    }
+    if is_new && let Ok(Some(written)) = timeout(LISTED_WITHIN, saved_files(client, name)).await {
+        eprintln!("saved so far: {}", escaped(&written));
+    }
+}
+
+async fn saved_files(client: &Client, name: &str) -> Option<String> {
+    let all = client
+        .checkpoints_without_digests(name, &Page::default())
+        .await
+        .ok()?
+        .items;
+    let latest = all
+        .iter()
+        .max_by_key(|one| one.version)
+        .filter(|one| one.bytes <= LISTED_BYTES)?;
+    let files = archive::list_files(&client.read_checkpoint(name, latest, drop).await.ok()?).ok()?;
+    let mut files = Vec::from_iter(
+        files
+            .iter()
+            .filter_map(|path| path.strip_prefix(".quorate-files/code").ok()),
+    );
+    files.sort_by_key(|path| path.iter().count());
+    let more = (files.len() > NAMED_FILES).then(|| format!("and {} more", files.len() - NAMED_FILES).into());
+    let named = Vec::from_iter(
+        files
+            .into_iter()
+            .take(NAMED_FILES)
+            .map(Path::to_string_lossy)
+            .chain(more),
+    );
+    (!named.is_empty()).then(|| named.join(", "))
+}

@@ -1,0 +1,188 @@
+//! Decides whether an agent of a project keeps its files, and describes the result.
+
+use crate::{
+    model::{AgentKind, AgentSpec, FilesPolicy, Handover, Mount, MountKind, text::escaped},
+    project::infer::Sources,
+};
+
+/// How long an agent that is alone in its project waits for its engine. A reboot fits in.
+const MOVE_AFTER_SECONDS: u32 = 300;
+
+/// The most files that are searched for a use of checkpoints.
+const MAX_SOURCES: usize = 2_000;
+
+/// Whether a new agent keeps its files without being asked. Replicas do not share files, so it must have only one at any time.
+pub(crate) fn is_default_for(spec: &AgentSpec) -> bool {
+    (spec.kind, spec.replicas, spec.handover) == (AgentKind::Service, 1, Handover::Cold)
+        && !spec.may_overlap()
+        && spec.checkpoint.is_none_or(|policy| policy.directory)
+}
+
+/// Whether a program is written for the local API's checkpoints. They work with kept files too, but `quorate agent checkpoint` then
+/// handles archives, which would break its scripts.
+pub(crate) fn uses_checkpoints(sources: &Sources<'_>) -> bool {
+    let files = sources
+        .own_files()
+        .filter_map(|path| path.to_str())
+        .filter(|path| !path.ends_with(".md"));
+    let (mut has_package, mut has_state) = (false, false);
+    files
+        .take(MAX_SOURCES)
+        .filter_map(|path| sources.text(path))
+        .any(|code| {
+            let has = |signs: [&str; 2]| signs.iter().any(|sign| code.contains(sign));
+            has_package |= has(["import quorate", "from quorate"]);
+            has_state |= has(["state", "checkpoint"]);
+            has_package && has_state || has(["/v1/checkpoint", "QUORATE_CHECKPOINT"])
+        })
+}
+
+/// Sets `files` unless the project does: as the agent has it now, or else if it `is_wanted`. Exclusions come only from the project.
+pub(crate) fn choose(spec: &mut AgentSpec, current: Option<&AgentSpec>, is_wanted: bool) {
+    let earlier = current.and_then(|current| current.files.as_deref());
+    if spec.files.is_none() && spec.handover == Handover::Cold {
+        let keep = earlier.map(|files| files.keep).or(is_wanted.then_some(true));
+        spec.files = keep.map(|keep| {
+            Box::new(FilesPolicy {
+                keep,
+                ..FilesPolicy::default()
+            })
+        });
+    }
+    current
+        .into_iter()
+        .for_each(|current| spec.inherit_files(current));
+}
+
+/// Whether an agent has a volume that could be saved, or its image may have one.
+pub(crate) fn may_have_volumes(spec: &AgentSpec) -> bool {
+    spec.mounts()
+        .iter()
+        .any(|one| one.kind == MountKind::Volume && !one.read_only)
+        || spec.container.as_ref().is_some_and(|one| one.keeps_image_volumes)
+}
+
+/// Completes the `files` of agents that are deployed together. They may be a part of their project unless `is_whole`.
+/// Returns a line about each of their volumes.
+pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<String> {
+    let (all, mut lines) = (
+        Vec::from_iter(specs.iter().map(|spec| AgentSpec::clone(spec))),
+        Vec::new(),
+    );
+    for (spec, own) in specs.iter_mut().zip(&all) {
+        let is_shared = |mount: &Mount| all.iter().any(|other| other.also_writes(own, mount));
+        if let Some(files) = spec
+            .files
+            .as_mut()
+            .filter(|files| files.keep && may_have_volumes(own))
+        {
+            let shared = own
+                .mounts()
+                .iter()
+                .filter(|one| own.saves_volume(one) && is_shared(one));
+            files.exclude_volumes.extend(shared.map(|one| one.target.clone()));
+            // Several services would each go back to their own last save, so a person decides.
+            files.move_after_seconds = files
+                .move_after_seconds
+                .or((is_whole && all.len() == 1 && !own.may_overlap()).then_some(MOVE_AFTER_SECONDS));
+        }
+        for mount in own
+            .mounts()
+            .iter()
+            .filter(|one| one.is_persistent() && !one.read_only)
+        {
+            let obstacle = match () {
+                () if mount.kind != MountKind::Volume || !mount.driver_opts.is_empty() => {
+                    Some("it is not the project's own")
+                }
+                () if is_shared(mount) || own.replicas > 1 => Some("it has several writers"),
+                () if !own.keeps_files() && is_default_for(own) => Some("pass --keep-files to change that"),
+                () if !own.keeps_files() => Some("set `files.keep` to change that"),
+                () => (!own.saves_volume(mount)).then_some("it is excluded"),
+            };
+            let result = match (
+                obstacle,
+                spec.files_policy().and_then(|files| files.move_after_seconds),
+            ) {
+                (Some(why), _) => format!("is not saved, and ties the project to its engine: {why}"),
+                (None, None | Some(0)) => {
+                    "is saved; with `--move-after 5m`, the project leaves a failed engine by itself".into()
+                }
+                (None, Some(seconds)) => {
+                    format!("is saved; if its engine is down for {seconds} s, it can move to another one")
+                }
+            };
+            lines.push(format!(
+                "volume {} of agent {} {result}",
+                escaped(&mount.target),
+                own.name
+            ));
+        }
+    }
+    lines
+}
+
+/// One line about the files beside an agent's code.
+pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
+    let name = &spec.name;
+    if spec.keeps_files() {
+        let code = if spec.keeps_code() {
+            "beside its code and "
+        } else {
+            ""
+        };
+        return format!(
+            "agent {name} keeps the files that it writes {code}in its home; if its machine dies, the last second or so can be lost"
+        );
+    }
+    let remedy = match is_supported {
+        true => "--keep-files keeps them",
+        false => {
+            "list them in `keep_files`, or upgrade all machines, run `quorate cluster finalize` and pass --keep-files"
+        }
+    };
+    let but = if spec.kept_files().is_empty() {
+        ""
+    } else {
+        ", except its `keep_files`,"
+    };
+    format!(
+        "agent {name} loses the files that it writes beside its code and in its home{but} at a restart, an update or a move; {remedy}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn service(name: &str, mounts: Value) -> AgentSpec {
+        let fields = json!({"name": name, "image": "a", "files": {}, "container": {"project": "shop", "mounts": mounts}});
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn only_a_volume_with_one_writer_is_saved_and_only_a_single_service_moves_by_default() {
+        let mount = |name: &str, read_only| json!({"kind": "volume", "source": name, "target": format!("/{name}"), "read_only": read_only});
+        let mut web = service("web", json!([mount("static", false), mount("shared", false)]));
+        let (mut alone, mut proxy) = (
+            web.clone(),
+            service("proxy", json!([mount("static", true), mount("shared", false)])),
+        );
+        let lines = fit_volumes(&mut [&mut web, &mut proxy], true);
+        assert!(
+            lines[0].contains("/static of agent web is saved") && lines[1].contains("several writers"),
+            "{lines:?}"
+        );
+        assert_eq!(
+            json!(web.files),
+            json!({"keep": true, "exclude_volumes": ["/shared"]})
+        );
+        fit_volumes(&mut [&mut alone], true);
+        assert_eq!(
+            json!(alone.files),
+            json!({"keep": true, "move_after_seconds": 300})
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! Which files follow a replica besides its state directory: those beside its code, in its home, and in its volumes.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::model::{
+    AgentKind, AgentSpec, Handover, Mount, MountKind, SpecError,
+    agents::spec_validation::{bounded, line, rule, within},
+    encoding::named::named,
+};
+
+const MAX_ENTRIES: usize = 64;
+const MAX_ENTRY_BYTES: usize = 200;
+
+/// The file in a service's container with the `VOLUME` paths of its image, as a JSON array.
+#[doc(hidden)]
+pub const IMAGE_VOLUMES_FILE: &str = "/.quorate/volumes.json";
+
+/// The directory at the top of a new volume into which the runner unpacks the volume's save.
+#[doc(hidden)]
+pub const RESTORE_DIR: &str = ".quorate-restore";
+
+/// The file in [`RESTORE_DIR`] that exists until the volume is restored. Only a volume that has it is ever overwritten.
+#[doc(hidden)]
+pub const RESTORE_PENDING: &str = "pending";
+
+/// The start of each clause in a replica's reason that `quorate deploy` repeats.
+#[doc(hidden)]
+pub const FILES_NOTE: &str = "files: ";
+
+/// Whether the files that a program writes follow its replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self", default, deny_unknown_fields)]
+pub struct FilesPolicy {
+    /// Saves what each replica writes beside its code, in the home directory that its runner creates, and in its project's volumes.
+    /// The files outlive restarts, updates, moves and the loss of a machine.
+    pub keep: bool,
+    /// Files beside the code and in the home directory that are not saved, as the patterns of a `.gitignore` file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub exclude: Vec<String>,
+    /// The paths of volumes that are not saved. They tie the project to its engine.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub exclude_volumes: Vec<String>,
+    /// How long a replica waits for the engine with its volumes before its project moves to another one. If any of the project's
+    /// agents with volumes has 0 or no value, the project waits for an admin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 31536000)]
+    pub move_after_seconds: Option<u32>,
+}
+
+named!(
+    FilesPolicy,
+    omit & ["exclude", "exclude_volumes", "move_after_seconds"]
+);
+
+impl Default for FilesPolicy {
+    fn default() -> Self {
+        Self {
+            keep: true,
+            exclude: Vec::new(),
+            exclude_volumes: Vec::new(),
+            move_after_seconds: None,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl AgentSpec {
+    /// Its `files`, unless they are turned off.
+    pub fn files_policy(&self) -> Option<&FilesPolicy> {
+        self.files.as_deref().filter(|files| files.keep)
+    }
+
+    pub fn keeps_files(&self) -> bool {
+        self.files_policy().is_some()
+    }
+
+    /// Whether its checkpoints are saves that the runner takes.
+    pub fn has_saves(&self) -> bool {
+        self.has_state_dir() || self.keeps_files()
+    }
+
+    pub fn keeps_code(&self) -> bool {
+        self.keeps_files() && self.has_writable_code()
+    }
+
+    /// A service that runs from its image keeps only volumes, as it does with Docker.
+    pub fn keeps_home(&self) -> bool {
+        self.keeps_files() && (self.container.is_none() || self.bundles.is_some())
+    }
+
+    /// Whether all of its kept files outlive its container.
+    pub fn keeps_only_volumes(&self) -> bool {
+        self.keeps_files() && !self.keeps_home() && !self.has_state_dir()
+    }
+
+    /// Whether the runner saves one of its mounts, or a volume of its image.
+    pub fn saves_volume(&self, mount: &Mount) -> bool {
+        let is_it = |path: &String| std::path::Path::new(path) == std::path::Path::new(&mount.target);
+        mount.kind == MountKind::Volume
+            && !mount.read_only
+            && mount.driver_opts.is_empty()
+            && self
+                .files_policy()
+                .is_some_and(|files| !files.exclude_volumes.iter().any(is_it))
+    }
+
+    pub fn mounts(&self) -> &[Mount] {
+        self.container.as_ref().map_or(&[], |one| &one.mounts)
+    }
+
+    /// Whether it is the job that runs the release command of `service`.
+    pub fn is_release_of(&self, service: &Self) -> bool {
+        self.kind == AgentKind::Job && self.name.strip_suffix("-release") == Some(service.name.as_str())
+    }
+
+    /// Whether it writes to a volume of another agent's project. That agent's release command does not count.
+    pub fn also_writes(&self, other: &Self, volume: &Mount) -> bool {
+        let [own, theirs] = [self, other].map(|spec| spec.container.as_ref().map(|one| &one.project));
+        let writes = |one: &Mount| (one.kind, &one.source) == (volume.kind, &volume.source) && !one.read_only;
+        own == theirs
+            && self.name != other.name
+            && !self.is_release_of(other)
+            && self.mounts().iter().any(writes)
+    }
+
+    /// Takes `files` from the agent's current spec, unless this one has its own or cannot keep files. Omitting a field must not
+    /// make a program start without its data.
+    pub fn inherit_files(&mut self, current: &Self) {
+        match (&mut self.files, &current.files) {
+            (Some(own), Some(theirs)) => {
+                own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds)
+            }
+            (None, _) if self.handover == Handover::Cold => self.files.clone_from(&current.files),
+            _ => {}
+        }
+    }
+
+    /// The part of `files` whose change restarts the process.
+    pub(in crate::model) fn saved_scope(&self) -> Option<[&[String]; 2]> {
+        self.files_policy()
+            .map(|files| [&files.exclude[..], &files.exclude_volumes[..]])
+    }
+
+    pub(in crate::model) fn check_files(&self) -> Result<(), SpecError> {
+        let Some(files) = &self.files else {
+            return Ok(());
+        };
+        for (field, list) in [
+            ("files.exclude", &files.exclude),
+            ("files.exclude_volumes", &files.exclude_volumes),
+        ] {
+            bounded(field, list.len(), MAX_ENTRIES)?;
+            for entry in list {
+                line(field, entry)?;
+                bounded(field, entry.len(), MAX_ENTRY_BYTES)?;
+            }
+        }
+        rule(
+            files.exclude_volumes.iter().all(|path| path.starts_with('/')),
+            "`files.exclude_volumes` takes the absolute paths at which the volumes are mounted",
+        )?;
+        rule(
+            !files.keep || self.handover == Handover::Cold,
+            "`files.keep` cannot be combined with `handover = \"standby\"`, because files are restored before the process starts: \
+             pass `--keep-files=false`",
+        )?;
+        within(
+            "files.move_after_seconds",
+            files.move_after_seconds.unwrap_or(0),
+            0..=365 * 86_400,
+        )
+    }
+}

@@ -1,0 +1,70 @@
+//! An open directory of the agent's, in which a runner with more rights can work without following a link. Everything here blocks.
+
+use std::{
+    ffi::OsStr,
+    fs::{self, DirBuilder, File},
+    io::{self, Write},
+    os::{
+        fd::AsRawFd,
+        unix::fs::{DirBuilderExt, OpenOptionsExt},
+    },
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::FileType;
+
+use crate::runner::{
+    checkpoints::{ownership::give, store::ignore_absent},
+    isolation::account::Account,
+    saves::scan::files,
+};
+
+pub(super) struct Dir(pub File);
+
+impl Dir {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        files::open_root(path).map(Self)
+    }
+
+    /// A path to one of its entries. Use it only with calls that do not follow a link in the last component.
+    pub(super) fn at(&self, name: impl AsRef<OsStr>) -> PathBuf {
+        Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(name.as_ref())
+    }
+
+    pub(super) fn kind(&self, name: impl AsRef<OsStr>) -> io::Result<Option<FileType>> {
+        Ok(files::stat(&self.0, name.as_ref())?.map(|(kind, _)| kind))
+    }
+
+    /// Opens a regular file, if there is one.
+    pub(super) fn file(&self, name: &str) -> io::Result<Option<File>> {
+        Ok(files::open(&self.0, name.as_ref(), FileType::RegularFile)?.map(|(file, _)| file))
+    }
+
+    /// Opens a directory below this one, and creates what is missing of its path.
+    pub(super) fn provide(&self, path: impl AsRef<Path>, owner: Option<Account>) -> io::Result<Self> {
+        path.as_ref()
+            .iter()
+            .try_fold(Self(self.0.try_clone()?), |dir, name| {
+                if dir.kind(name)?.is_none() {
+                    DirBuilder::new().mode(0o755).create(dir.at(name))?;
+                    give(&dir.at(name), owner)?;
+                }
+                Self::open(&dir.at(name))
+            })
+    }
+
+    /// Replaces a file atomically and durably.
+    pub(super) fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let new = self.at(format!("{name}.new"));
+        ignore_absent(fs::remove_file(&new))?;
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&new)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(new, self.at(name))?;
+        self.0.sync_all()
+    }
+}

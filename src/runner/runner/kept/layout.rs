@@ -1,0 +1,253 @@
+//! Prepares a replica's code and home for its next process. Everything here blocks, and can be repeated after a crash.
+
+use std::{
+    fs::{self, DirBuilder, File, Permissions},
+    io,
+    os::unix::fs::{DirBuilderExt, PermissionsExt, fchown},
+    path::{Path, PathBuf},
+};
+
+use nix::unistd::{Gid, Uid};
+use rustix::fs::FileType;
+
+use super::{
+    CODE, FILES, HOME, REPLACED, SAVED_FILES,
+    dir::Dir,
+    index::{Index, Original, database_files, name_of},
+    local_checkpoint,
+    merge::Merge,
+    scope::BYTECODE,
+};
+use crate::{
+    model::{AgentSpec, BundleId, Generation},
+    runner::{
+        agents::removal,
+        bundles::kept_files::KeptFiles,
+        checkpoints::{
+            flush::{Flush, sync_dir},
+            ownership,
+            store::{DIR, entries, ignore_absent},
+        },
+        isolation::account::Account,
+        saves::scan::files,
+    },
+};
+
+/// Exists beside `files` once the code has the bundle's files too. It is in no save.
+pub(super) const COMPLETE: &str = "code.complete";
+
+const SCRATCH: &str = "scratch";
+
+/// One start of a replica.
+pub(in crate::runner) struct Layout<'a> {
+    /// The parent of its state directory. Only the runner can enter it.
+    pub entry: &'a Path,
+    pub spec: &'a AgentSpec,
+    pub generation: Generation,
+    /// The unpacked code, if the replica has a writable copy.
+    pub bundle: Option<(BundleId, PathBuf)>,
+    pub owner: Option<Account>,
+    /// Whether the files may be the only copy, and were not just restored.
+    pub is_in_place: bool,
+}
+
+impl Layout<'_> {
+    pub(in crate::runner) fn prepare(&self) -> io::Result<()> {
+        let (used, saved) = (self.entry.join(FILES), self.entry.join(DIR).join(SAVED_FILES));
+        let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
+        if !is_dir(&used) {
+            ignore_absent(fs::remove_file(self.entry.join(COMPLETE)))?;
+        }
+        let state = Dir::open(&self.entry.join(DIR))?;
+        match (self.spec.keeps_files(), is_dir(&used)) {
+            (false, false) => return relink_kept_files(&state, self.spec.kept_files()),
+            (false, true) => {
+                for dir in [CODE, HOME, REPLACED]
+                    .map(|name| used.join(name))
+                    .iter()
+                    .chain([&used])
+                {
+                    ignore_absent(ownership::hand_over(dir, self.owner))?;
+                }
+                fs::rename(used, state.at(SAVED_FILES))?;
+                return relink_kept_files(&state, self.spec.kept_files());
+            }
+            (true, false) if is_dir(&saved) => fs::rename(state.at(SAVED_FILES), &used)?,
+            (true, _) => {}
+        }
+        let files = open_files(self.entry)?;
+        for name in [CODE, HOME, REPLACED] {
+            if files.kind(name)?.is_some() || name != CODE && self.spec.keeps_home() || self.bundle.is_some()
+            {
+                files
+                    .provide(name, self.owner)?
+                    .0
+                    .set_permissions(Permissions::from_mode(0o700))?;
+                ownership::hand_over(&files.at(name), self.owner)?;
+            }
+        }
+        ignore_absent(ownership::give(&files.at(local_checkpoint::FILE), self.owner))?;
+        let Some((id, bundle)) = &self.bundle else {
+            return Ok(());
+        };
+        let code = Dir::open(&files.at(CODE))?;
+        unlink_kept_files(self.entry, &code, self.spec.kept_files(), self.owner)?;
+        self.merge(&files, &code, *id, bundle)?;
+        // A program may rely on the directories of its `keep_files`. Where one cannot be created, it gets its own error.
+        let parents = self
+            .spec
+            .kept_files()
+            .iter()
+            .filter_map(|path| Path::new(path).parent());
+        parents.for_each(|dir| _ = code.provide(dir, self.owner));
+        Ok(())
+    }
+
+    fn merge(&self, files: &Dir, code: &Dir, id: BundleId, bundle: &Path) -> io::Result<()> {
+        let (old, is_complete) = (Index::read(files)?, self.entry.join(COMPLETE).try_exists()?);
+        let new = match old.bundle == Some(id) {
+            true if is_complete => return Ok(()),
+            true => old.clone(),
+            false => Index {
+                generation: self.generation,
+                previous: old.bundle.or(old.previous),
+                ..Index::of_bundle(id, bundle)?
+            },
+        };
+        // If a rollback follows a crash, the files of the unfinished deploy must not pass for the replica's.
+        if self.is_in_place {
+            old.during_change_to(&new).write(files)?;
+        }
+        let scratch = self.entry.join(SCRATCH);
+        ignore_absent(removal::remove(&scratch))?;
+        DirBuilder::new().mode(0o700).create(&scratch)?;
+        let merge = Merge {
+            old: &old,
+            new,
+            bundle,
+            kept: self.spec.kept_files(),
+            owner: self.owner,
+            files,
+            scratch: &scratch,
+            is_seeded: false,
+        };
+        let new = merge.run(code, is_complete)?;
+        // Neither must a file that a power cut has left empty. A restored directory is flushed before it gets its marker.
+        if self.is_in_place {
+            Flush::prepare(&self.entry.join(FILES))?.run()?;
+        }
+        if self.is_in_place || new != old {
+            new.write(files)?;
+        }
+        File::create(self.entry.join(COMPLETE))?;
+        sync_dir(self.entry)
+    }
+}
+
+/// Opens or creates a replica's `files`. It belongs to the runner, so that the agent cannot replace its directories with links.
+pub(super) fn open_files(entry: &Path) -> io::Result<Dir> {
+    let files = Dir::open(entry)?.provide(FILES, None)?;
+    fchown(
+        &files.0,
+        Some(Uid::effective().as_raw()),
+        Some(Gid::effective().as_raw()),
+    )?;
+    files.0.set_permissions(Permissions::from_mode(0o711))?;
+    Ok(files)
+}
+
+/// Moves the `keep_files` that were [links into the state directory](KeptFiles) to their own paths.
+pub(super) fn unlink_kept_files(
+    entry: &Path,
+    code: &Dir,
+    paths: &[String],
+    owner: Option<Account>,
+) -> io::Result<()> {
+    let state = Dir::open(&entry.join(DIR))?;
+    for path in paths.iter().map(Path::new) {
+        let (stored, name) = (KeptFiles::name_of(&path.to_string_lossy()), name_of(path));
+        if let Some((parent, _)) = files::open_parent(&code.0, path)? {
+            let parent = Dir(parent);
+            if fs::read_link(parent.at(name))
+                .is_ok_and(|target| target.is_absolute() && target.ends_with(Path::new(DIR).join(&stored)))
+            {
+                fs::remove_file(parent.at(name))?;
+            } else if parent.kind(name)?.is_some() {
+                continue;
+            }
+        }
+        if state.kind(&stored)?.is_none() {
+            continue;
+        }
+        let parent = code.provide(path.parent().unwrap_or(path), owner)?;
+        // The database moves last, so the next attempt completes an interrupted one.
+        for (from, to) in database_files(stored.as_ref()).iter().zip(database_files(path)) {
+            ignore_absent(fs::rename(state.at(from), parent.at(name_of(&to))))?;
+        }
+    }
+    Ok(())
+}
+
+/// The reverse, for a spec that has turned `files` off.
+fn relink_kept_files(state: &Dir, paths: &[String]) -> io::Result<()> {
+    for path in paths {
+        let (saved, stored) = (
+            Path::new(SAVED_FILES).join(CODE).join(path),
+            KeptFiles::name_of(path),
+        );
+        let parent = files::open_parent(&state.0, &saved)?.map(|(parent, _)| Dir(parent));
+        if let (Some(parent), None) = (parent, state.kind(&stored)?) {
+            for (from, to) in database_files(&saved).iter().zip(database_files(stored.as_ref())) {
+                if parent
+                    .kind(name_of(from))?
+                    .is_some_and(|kind| kind != FileType::Symlink)
+                {
+                    fs::rename(parent.at(name_of(from)), state.at(to))?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The clauses about its files in the reason of a running replica.
+pub(in crate::runner) fn notes(files: &Path) -> impl Iterator<Item = String> + use<> {
+    Dir::open(files)
+        .and_then(|files| Index::read(&files))
+        .unwrap_or_default()
+        .notes()
+}
+
+/// Whether the `files` in `entry` may have anything that their replica wrote.
+pub(in crate::runner) fn has_own_files(entry: &Path) -> bool {
+    let files = entry.join(FILES);
+    let has_own_code = || {
+        is_written(
+            &Index::read(&Dir::open(&files)?)?,
+            &Dir::open(&files.join(CODE))?,
+            Path::new(""),
+        )
+    };
+    [HOME, REPLACED]
+        .iter()
+        .any(|name| entries(&files.join(name)).next().is_some())
+        || files.join(local_checkpoint::FILE).exists()
+        || files.join(CODE).exists() && has_own_code().unwrap_or(true)
+}
+
+fn is_written(index: &Index, dir: &Dir, path: &Path) -> io::Result<bool> {
+    for name in files::list(&dir.0)?.iter().filter(|name| *name != BYTECODE) {
+        let path = path.join(name);
+        let differs = match (index.get(&path), dir.kind(name)?) {
+            (Some(Original::Packages), _) => false,
+            (Some(Original::Directory), Some(FileType::Directory)) => {
+                is_written(index, &Dir::open(&dir.at(name))?, &path)?
+            }
+            _ => !index.matches(&dir.0, &path)?,
+        };
+        if differs {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

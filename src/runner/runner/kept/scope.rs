@@ -1,0 +1,233 @@
+//! Tells a save which directories to read besides the state directory, and which of their files to leave out.
+//!
+//! Paths are those of the save.
+
+use std::{
+    ffi::{OsStr, OsString},
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use rustix::fs::{FileType, Stat};
+
+use super::{
+    CODE, FILES, HOME, SAVED_FILES,
+    dir::Dir,
+    index::{Index, Original, database_files, is_listed},
+    volumes::{self, Volume},
+};
+use crate::{
+    model::{AgentSpec, BundleId},
+    runner::saves::scan::files,
+};
+
+pub(super) const BYTECODE: &str = "__pycache__";
+
+/// The file that [marks a directory as a cache](https://bford.info/cachedir/), and its first bytes.
+pub(in crate::runner) const CACHE_TAG: &str = "CACHEDIR.TAG";
+const CACHE_SIGNATURE: [u8; 43] = *b"Signature: 8a477f597d28d172789f06886806bc55";
+
+/// The default is the state directory alone.
+#[derive(Default)]
+pub(in crate::runner) struct Scope {
+    /// The canonical path of the replica's `files`.
+    files: Option<PathBuf>,
+    volumes: Vec<Volume>,
+    excluded: Option<Gitignore>,
+    /// It is empty if the code is not laid over a bundle, and is then saved as it is.
+    index: Index,
+    bundle: PathBuf,
+    kept: Vec<String>,
+}
+
+fn below<'a>(path: &'a Path, dir: &str) -> Option<&'a Path> {
+    path.strip_prefix(SAVED_FILES).ok()?.strip_prefix(dir).ok()
+}
+
+impl Scope {
+    /// The scope of a replica whose directories in `entry` are prepared. Blocks.
+    pub(in crate::runner) fn of(
+        spec: &AgentSpec,
+        entry: &Path,
+        bundle: impl Fn(BundleId) -> PathBuf,
+    ) -> io::Result<Self> {
+        let Some(policy) = spec.files_policy() else {
+            return Ok(Self::default());
+        };
+        let (files, mut excluded) = (entry.canonicalize()?.join(FILES), GitignoreBuilder::new(""));
+        // Git also ignores a pattern that it cannot parse, and saving too much is the safe side.
+        policy
+            .exclude
+            .iter()
+            .for_each(|pattern| _ = excluded.add_line(None, pattern));
+        let index = match entry.join(super::layout::COMPLETE).try_exists()? {
+            true => Index::read(&Dir::open(&files)?)?,
+            false => Index::default(),
+        };
+        Ok(Self {
+            files: Some(files),
+            volumes: Volume::all_saved(spec)?,
+            excluded: excluded.build().ok(),
+            bundle: index.bundle.map(bundle).unwrap_or_default(),
+            index,
+            kept: spec.kept_files().to_vec(),
+        })
+    }
+
+    pub(in crate::runner) fn has_volumes(&self) -> bool {
+        !self.volumes.is_empty()
+    }
+
+    /// The name and the canonical path of each directory that appears at the top of a save.
+    pub(in crate::runner) fn places(&self) -> impl Iterator<Item = (&Path, &Path)> {
+        let files = self.files.iter().map(|path| (Path::new(SAVED_FILES), &**path));
+        files.chain(self.volumes.iter().map(|one| (&*one.name, &*one.path)))
+    }
+
+    /// What to pass to `openat` for an entry: its name, or an absolute path for one of the places.
+    pub(in crate::runner) fn locate(&self, path: &Path) -> OsString {
+        let files = self
+            .files
+            .as_ref()
+            .filter(|_| path == Path::new(SAVED_FILES))
+            .cloned();
+        let place = files.or_else(|| {
+            self.volumes
+                .iter()
+                .find(|one| one.name == path)
+                .map(Volume::pinned_path)
+        });
+        place.map_or_else(|| path.file_name().unwrap_or_default().into(), Into::into)
+    }
+
+    /// Opens the directory that has `path`.
+    pub(in crate::runner) fn open_parent(&self, root: &File, path: &Path) -> io::Result<Option<File>> {
+        let mut names = path.iter();
+        let (Some(top), rest) = (names.next(), names.as_path()) else {
+            return Ok(None);
+        };
+        if rest.as_os_str().is_empty() {
+            return root.try_clone().map(Some);
+        }
+        match files::open(root, &self.locate(top.as_ref()), FileType::Directory)? {
+            Some((top, _)) => Ok(files::open_parent(&top, rest)?.map(|(parent, _)| parent)),
+            None => Ok(None),
+        }
+    }
+
+    /// The sorted names that a directory has, or that it may have in a save.
+    pub(in crate::runner) fn list(&self, dir: &File, path: &Path) -> io::Result<Vec<OsString>> {
+        let mut names = files::list(dir)?;
+        let places = self.places().filter(|_| path.as_os_str().is_empty());
+        names.extend(places.map(|(name, _)| name.into()));
+        names.extend(
+            below(path, CODE)
+                .into_iter()
+                .flat_map(|dir| self.index.names(dir))
+                .cloned(),
+        );
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Whether an entry is saved with its owner.
+    pub(in crate::runner) fn is_in_volume(&self, path: &Path) -> bool {
+        self.has_volumes() && volumes::is_in_volume(path)
+    }
+
+    /// The path of an entry in the code or the home, unless `keep_files` needs it.
+    fn optional<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        let is_needed = |path: &Path| {
+            is_listed(&self.kept, path) || self.kept.iter().any(|one| Path::new(one).starts_with(path))
+        };
+        let inner = below(path, CODE)
+            .filter(|path| !is_needed(path))
+            .or_else(|| below(path, HOME));
+        inner.filter(|inner| self.files.is_some() && !inner.as_os_str().is_empty())
+    }
+
+    /// Whether an entry is left out because of its path.
+    pub(in crate::runner) fn excludes(&self, path: &Path, is_dir: bool) -> bool {
+        let Some(inner) = self.optional(path) else {
+            return self.volumes.iter().any(|one| one.excludes(path));
+        };
+        // A database and its logs are saved together, or not at all.
+        let subject = if is_dir { inner } else { &database_files(inner)[3] };
+        let matched = self
+            .excluded
+            .as_ref()
+            .map(|all| all.matched(subject, is_dir))
+            .filter(|matched| !matched.is_none());
+        let is_cache = inner.ends_with(BYTECODE) || below(path, HOME) == Some(Path::new(".cache"));
+        self.original(path) == Some(&Original::Packages)
+            || matched.map_or(is_cache, |matched| matched.is_ignore())
+    }
+
+    /// Whether an open directory is left out because it has a cache tag.
+    pub(in crate::runner) fn is_cache(&self, dir: &File, path: &Path) -> bool {
+        let (tag, mut start) = (
+            || files::open(dir, OsStr::new(CACHE_TAG), FileType::RegularFile),
+            [0; 43],
+        );
+        self.optional(path).is_some()
+            && tag()
+                .ok()
+                .flatten()
+                .is_some_and(|(mut tag, _)| tag.read_exact(&mut start).is_ok() && start == CACHE_SIGNATURE)
+    }
+
+    fn original(&self, path: &Path) -> Option<&Original> {
+        self.index.get(below(path, CODE)?)
+    }
+
+    pub(in crate::runner) fn is_bundled(&self, path: &Path) -> bool {
+        self.original(path).is_some()
+    }
+
+    /// Whether a file or a link is left out because the bundle has the same.
+    pub(in crate::runner) fn is_original(&self, parent: &File, path: &Path, stat: &Stat) -> io::Result<bool> {
+        let Some((inner, original)) = below(path, CODE)
+            .zip(self.original(path))
+            .filter(|(inner, _)| !is_listed(&self.kept, inner))
+        else {
+            return Ok(false);
+        };
+        if let Original::File { is_executable, .. } = original {
+            let is_shared = |found: fs::Metadata| (found.dev(), found.ino()) == (stat.st_dev, stat.st_ino);
+            match (stat.st_mode & 0o777, is_executable) {
+                // A large file is a read-only link to the bundle's, and need not be read if the agent is another user.
+                (0o444, false) | (0o555, true) if stat.st_nlink > 1 => {
+                    if parent.metadata()?.uid() != stat.st_uid
+                        && self.bundle.join(inner).symlink_metadata().is_ok_and(is_shared)
+                    {
+                        return Ok(true);
+                    }
+                }
+                (0o644, false) | (0o755, true) => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(self.index.matches(parent, inner)? && !self.index.is_own_database(parent, inner)?)
+    }
+
+    /// The other bundled files of the database that a written file would belong to. They are saved together with it.
+    pub(in crate::runner) fn companions(&self, path: &Path) -> Vec<PathBuf> {
+        let all = below(path, CODE)
+            .map(|_| database_files(path))
+            .into_iter()
+            .flatten();
+        all.filter(|one| one != path && self.is_bundled(one)).collect()
+    }
+
+    /// Whether a file that was just restored still has its saved content, because preparing the directories never replaces it.
+    pub(in crate::runner) fn is_as_restored(&self, path: &Path) -> bool {
+        match below(path, CODE) {
+            Some(inner) => !self.is_bundled(path) && !is_listed(&self.kept, inner),
+            None => !path.starts_with(SAVED_FILES) || below(path, HOME).is_some(),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Brings one regular file of a draft up to date.
+
+use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc};
+
+use rustix::fs::{FileType, Stat};
+
+use super::{
+    Check, ScanError, Scanner, Seen, failed,
+    files::{self, Stamp},
+    refused,
+};
+use crate::{
+    model::save::MAX_SAVE_BYTES,
+    save_format::{self, Entry},
+};
+
+impl Scanner {
+    pub(super) fn visit_file(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Arc<Path>,
+        stat: &Stat,
+        check: Check,
+    ) -> Result<(), ScanError> {
+        if self.is_unchanged(path, stat, check) {
+            return Ok(());
+        }
+        let stamp = Stamp::of(stat);
+        let seen = Seen {
+            stamp,
+            is_settled: stamp.is_settled(),
+            scan: self.scan,
+        };
+        // A file that the replica has written stays in its saves, so that it is not read twice for each one.
+        let is_known = self.seen.contains_key(path);
+        let is_written = is_known && self.draft.tree().get(path).is_some();
+        if !is_written && self.scope.is_original(parent, path, stat).map_err(failed(path))? {
+            if !is_known {
+                self.set(parent, path, None)?;
+            }
+            // A later write through a mapping is found by the inode.
+            self.remember(path, seen);
+            return Ok(());
+        }
+        let entry = self.read_file(parent, name, path, check)?;
+        for other in self.scope.companions(path).into_iter().map(Arc::from) {
+            if entry.as_ref().is_some_and(|entry| entry.size() > 0) && self.draft.tree().get(&other).is_none()
+            {
+                self.forget(&other);
+                self.mark(other, Check::Content);
+            }
+        }
+        self.set(parent, path, entry)
+    }
+
+    /// Whether a file is a hard link through which the runner would save what the agent may not read. No link leads out of a volume.
+    fn is_foreign(&self, parent: &File, path: &Path, stat: &Stat) -> bool {
+        // The files that a copy of the code shares with its bundle have these modes.
+        stat.st_nlink > 1
+            && !matches!(stat.st_mode & 0o777, 0o444 | 0o555)
+            && !self.scope.is_in_volume(path)
+            && !parent.metadata().is_ok_and(|dir| dir.uid() == stat.st_uid)
+    }
+
+    /// Whether a file need not be read.
+    fn is_unchanged(&mut self, path: &Arc<Path>, stat: &Stat, check: Check) -> bool {
+        let stamp = Stamp::of(stat);
+        if check == Check::Restored
+            && self.scope.is_as_restored(path)
+            && matches!(self.draft.tree().get(path), Some(Entry::File(file)) if file.size == stamp.size)
+        {
+            self.remember(
+                path,
+                Seen {
+                    stamp,
+                    is_settled: stamp.is_settled(),
+                    scan: self.scan,
+                },
+            );
+        }
+        // A file that has changed since this scan read it belongs to the next one.
+        self.seen.get(path).is_some_and(|seen| {
+            seen.scan == self.scan || check <= Check::Stamp && seen.is_settled && seen.stamp == stamp
+        })
+    }
+
+    fn read_file(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Arc<Path>,
+        check: Check,
+    ) -> Result<Option<Entry>, ScanError> {
+        let Some((file, stat)) = files::open(parent, name, FileType::RegularFile).map_err(failed(path))?
+        else {
+            return Ok(None);
+        };
+        let (stamp, before) = (Stamp::of(&stat), self.seen.get(path).copied());
+        let is_settled = stamp.is_settled();
+        if self.is_foreign(parent, path, &stat) {
+            return Err(refused(path, "is a hard link to another user's file"));
+        }
+        if stamp.size > MAX_SAVE_BYTES {
+            return Err(ScanError::TooLarge);
+        }
+        let old = self
+            .draft
+            .tree()
+            .get(path)
+            .map(|entry| entry.blocks().to_vec())
+            .unwrap_or_default();
+        let (blocks, size) = files::read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
+        self.bytes_read += size;
+
+        let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);
+        if !has_same_stamp || blocks != old {
+            self.flush.add(&file);
+            // A write raises an event only for the name through which the file was opened.
+            if stat.st_nlink > 1 {
+                self.mark_other_names(stamp.inode, Check::Content);
+            }
+        }
+        if before.is_none_or(|before| before.stamp.inode != stamp.inode) {
+            self.flush.add(parent);
+        }
+        if check == Check::Audit && has_same_stamp && blocks != old {
+            self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
+        }
+        self.remember(
+            path,
+            Seen {
+                stamp,
+                is_settled,
+                scan: self.scan,
+            },
+        );
+        let (mode, modified) = (stat.st_mode & 0o777, stat.st_mtime.try_into().unwrap_or(0));
+        Ok(Some(Entry::File(save_format::File {
+            mode,
+            owner: self.owner_of(path, &stat),
+            modified,
+            size,
+            blocks,
+        })))
+    }
+}

@@ -1,0 +1,153 @@
+//! Projects whose volumes are saved, and services that keep their addresses.
+
+use std::time::Duration;
+
+use super::*;
+use crate::{
+    command::{NewSave, SaveCommand, Writer},
+    model::{Blob, BlobId, Mount, MountKind, ReplicaId, save::SaveLink},
+};
+
+const REPLICA: ReplicaId = ReplicaId {
+    agent: AgentId(1),
+    ordinal: 1,
+};
+
+fn mounting(source: &str, read_only: bool) -> Value {
+    json!({"mounts": [{"kind": "volume", "source": source, "target": "/d", "read_only": read_only}]})
+}
+
+fn running(container: Value, files: Value) -> StateFixture {
+    let mut bench = with_two_engines().at_version(4);
+    deploy(&mut bench, 1, container).unwrap();
+    update(&mut bench, 1, |spec| {
+        spec.files = serde_json::from_value(files).unwrap()
+    });
+    create_pool(&mut bench, 1);
+    grow(&mut bench, 1, 1).unwrap();
+    join(&mut bench, 1);
+    assert!(bench.place(1, 1));
+    bench
+}
+
+fn saved(files: Value) -> StateFixture {
+    let mut bench = running(mounting("d", false), files);
+    let active = bench.state.active(REPLICA).unwrap();
+    let save = NewSave {
+        replica: REPLICA,
+        writer: Writer {
+            placement: active.id,
+            epoch: active.epoch,
+            boot: 1,
+        },
+        link: SaveLink {
+            save: Blob {
+                id: BlobId([1; 32]),
+                bytes: 1,
+            },
+            after: None,
+            is_full: true,
+            is_last: false,
+        },
+        at: bench.state.now(),
+        segments: Vec::new(),
+    };
+    bench
+        .apply(
+            SaveCommand::Put {
+                batch: None,
+                saves: vec![save],
+            }
+            .into(),
+        )
+        .unwrap();
+    bench
+}
+
+/// Makes the replica wait for an engine that is gone. Returns where and when the project would move.
+fn strand(bench: &mut StateFixture) -> Option<(EngineId, Duration)> {
+    set_engine(bench, 1, EngineState::Unreachable);
+    // Its container may run although the engine's API does not respond.
+    assert_eq!(bench.state.failover_of(&pool(bench, 1)), None);
+    bench.desire(1, Desired::Stopped).unwrap();
+    bench.report(1, 1, AgentState::Stopped).unwrap();
+    bench.desire(1, Desired::Running).unwrap();
+    bench.state.failover_of(&pool(bench, 1))
+}
+
+fn volume(bench: &StateFixture) -> String {
+    bench
+        .state
+        .project_home(&pool(bench, 1))
+        .unwrap()
+        .volume_name(&Mount::of(MountKind::Volume, "d", "/d"))
+}
+
+#[test]
+fn a_project_moves_by_itself_only_if_it_asks_and_all_of_its_volumes_are_saved() {
+    let files = json!({"move_after_seconds": 300});
+    assert_eq!(strand(&mut saved(json!({}))), None);
+    assert_eq!(strand(&mut running(mounting("d", false), files.clone())), None);
+    for (source, read_only, moves) in [("d", true, true), ("d", false, false), ("other", false, false)] {
+        let mut bench = saved(files.clone());
+        deploy(&mut bench, 2, mounting(source, read_only)).unwrap();
+        assert_eq!(
+            strand(&mut bench),
+            moves.then_some((EngineId(2), Duration::from_secs(300))),
+            "{source} {read_only}"
+        );
+        assert_eq!(
+            step(&mut bench, 1, PoolStep::FailOver(EngineId(2))).is_ok(),
+            moves
+        );
+    }
+}
+
+#[test]
+fn a_moved_volume_gets_a_new_name_and_nobody_uses_it_before_its_restore() {
+    let mut bench = saved(json!({}));
+    deploy(&mut bench, 2, mounting("d", true)).unwrap();
+    create_pool(&mut bench, 2);
+    let [first, same, second, back] = ["e1", "e1", "e2", "e1"].map(|engine| {
+        move_project(&mut bench, Some(engine)).unwrap();
+        volume(&bench)
+    });
+    assert!(first == same && second != first && back != first && back != second);
+    assert!(
+        bench
+            .state
+            .project_site(&pool(&bench, 1), 2)
+            .restorable
+            .contains("d")
+    );
+    let why = bench.state.project_engine(&pool(&bench, 2)).unwrap().unwrap_err();
+    assert!(why.contains("restore its volumes first"), "{why}");
+    change(&mut bench, 1, AgentEdit::Scale(2)).unwrap_err();
+    grow(&mut bench, 1, 1).unwrap();
+}
+
+#[test]
+fn a_spec_that_omits_files_keeps_them_and_a_checkpoint_does_not_replace_volumes() {
+    let mut bench = saved(json!({}));
+    update(&mut bench, 1, |spec| {
+        (spec.files, spec.command) = (None, "next".into())
+    });
+    assert!(bench.state.agent(AgentId(1)).unwrap().spec.keeps_files());
+    let why = bench.state.may_save(REPLICA, None).unwrap_err().to_string();
+    assert!(why.contains("has volumes"), "{why}");
+}
+
+#[test]
+fn a_new_container_waits_for_the_address_of_its_predecessor() {
+    let mut bench = running(json!({"aliases": ["web"]}), Value::Null);
+    update(&mut bench, 1, |spec| spec.image = Some("next".into()));
+    create_pool(&mut bench, 2);
+    deploy(&mut bench, 2, json!({"aliases": ["db"]})).unwrap();
+    create_pool(&mut bench, 3);
+    let found = [2, 3].map(|id| {
+        grow(&mut bench, id, 1).unwrap();
+        let pool = pool(&bench, id);
+        (pool.members[&1].address, bench.state.waits_for_port(&pool, 1))
+    });
+    assert_eq!(found, [(pool(&bench, 1).members[&1].address, true), (2, false)]);
+}
