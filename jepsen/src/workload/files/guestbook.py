@@ -22,7 +22,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
 
-DATA = Path(sys.argv[1])
+DATA = Path(sys.argv[1]).absolute()
 PROCESS = uuid.uuid4().hex
 LOCK = threading.Lock()
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use futures::future::join_all;
 use quorate::model::AgentSpec;
@@ -41,27 +41,82 @@ struct Access {
     token: String,
 }
 
-/// The spec of an agent. Its saves have the default settings.
+/// The agent may have its own user, which cannot run a Python in somebody's home.
+const PYTHON: &str = "PATH=/usr/local/bin:/usr/bin:$PATH; exec python3";
+
+/// This excludes an engine's containers. Runners do not report a Python that is in somebody's home.
+const CONSTRAINT: &str = "interpreter/bash";
+
+const PROGRAM: &str = include_str!("guestbook.py");
+
+/// The spec of an agent with a state directory. Its saves have the default settings.
 fn spec(agent: &str, program: &Path) -> Result<AgentSpec, serde_json::Error> {
-    // The agent may have its own user, which cannot run a Python in somebody's home.
-    let script = r#"PATH=/usr/local/bin:/usr/bin:$PATH; exec python3 "$0" "$QUORATE_STATE_DIR" "$1""#;
+    let script = format!(r#"{PYTHON} "$0" "$QUORATE_STATE_DIR" "$1""#);
     serde_json::from_value(json!({
         "name": agent, "command": "sh", "args": ["-c", script, program, agent.trim_start_matches("sqlite-")],
-        "expose": {"protocol": "http"}, "checkpoint": {"directory": true},
-        // This excludes an engine's containers. Runners do not report a Python that is in somebody's home.
-        "constraints": "interpreter/bash",
+        "expose": {"protocol": "http"}, "checkpoint": {"directory": true}, "constraints": CONSTRAINT,
     }))
+}
+
+/// Deploys an agent that writes beside its code, with `quorate deploy` and no setting for its files.
+async fn deploy_project(ctx: &WorkloadContext, agent: &str) -> Result<()> {
+    let (home, endpoint) = (
+        tempfile::tempdir()?,
+        ctx.endpoints.first().context("there is no manager")?,
+    );
+    let script = format!("{PYTHON} guestbook.py . {}", agent.trim_start_matches("sqlite-"));
+    fs::create_dir(home.path().join(agent))?;
+    for (name, text) in [
+        (&*format!("{agent}/guestbook.py"), PROGRAM),
+        ("ca.pem", &endpoint.ca),
+        ("token", &endpoint.token),
+    ] {
+        fs::write(home.path().join(name), text)?;
+    }
+    let urls = Vec::from_iter(ctx.endpoints.iter().map(|one| one.url.as_str())).join(",");
+    let output = tokio::process::Command::new(fs::canonicalize(&ctx.product)?)
+        .args([
+            "deploy",
+            agent,
+            "--no-wait",
+            "--expose",
+            "http",
+            "--constraints",
+            CONSTRAINT,
+            "--",
+            "sh",
+            "-c",
+            &script,
+        ])
+        .current_dir(&home)
+        .env_clear()
+        .env("HOME", home.path())
+        .envs([
+            ("QUORATE_ENDPOINT", &*urls),
+            ("QUORATE_CA", "ca.pem"),
+            ("QUORATE_TOKEN_FILE", "token"),
+        ])
+        .kill_on_drop(true)
+        .output()
+        .await?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
 }
 
 async fn deploy(ctx: &WorkloadContext) -> Result<Access> {
     quorate::security::install_crypto();
     let program = ctx.agent_files.lives.join("guestbook.py");
-    fs::write(&program, include_str!("guestbook.py"))?;
+    fs::write(&program, PROGRAM)?;
     let managers = Arc::new(managers(&ctx.endpoints)?);
     let api = &managers.first().context("there is no manager")?.api;
-    for agent in AGENTS {
-        api.deploy_agent(&spec(agent, &program)?).await?;
-    }
+    // The seed decides which journal mode is tested in which place.
+    let [in_project, in_directory] = [0, 1].map(|at| AGENTS[((ctx.seed ^ at) & 1) as usize]);
+    deploy_project(ctx, in_project).await?;
+    api.deploy_agent(&spec(in_directory, &program)?).await?;
     let request = serde_json::from_value(json!({"name": "visitors", "agents": AGENTS}))?;
     Ok(Access {
         token: api.create_caller_token(&request).await?.token.to_string(),
