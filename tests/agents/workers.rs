@@ -57,3 +57,10 @@ fn a_silent_tunnel_stays_open() {
 fn the_compose_setup_runs_the_first_example() {
     run("test_compose_setup");
 }
+
+#[test]
+#[ignore = "make test-system: needs root, Docker, PostgreSQL"]
+fn volumes_follow_their_project_to_other_engines_and_out_of_a_backup() {
+    crate::support::tools::require_root();
+    run("test_volumes");
+}

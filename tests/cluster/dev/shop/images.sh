@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Imports the images $1-postgres, $1-redis and $1-clients, with the label $2, from the Debian packages of this machine.
+# With the path of nginx in $3, it also imports $1-nginx.
 set -euo pipefail
 id=$1 label=$2 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
@@ -45,3 +46,8 @@ finish redis '["redis-server", "--protected-mode", "no", "--dir", "/data", "--ap
 
 begin "$postgres/bin/psql" /usr/bin/redis-cli
 finish clients '["sh"]'
+
+if [ $# = 3 ]; then
+    begin "$3"
+    finish nginx '["nginx", "-e", "stderr", "-c", "/nginx.conf"]'
+fi
