@@ -167,7 +167,9 @@ class Shop(CommandLineTest):
         second.destroy()
         shutil.rmtree(self.home / "manager")
         (self.home / "manager.toml").write_text(self.config)
-        self.cli("cluster", "snapshot", "restore", "backup", "--passphrase-file", "passphrase", "--config", "manager.toml", "--yes")
+        self.cli(
+            "cluster", "snapshot", "restore", "backup", "--passphrase-file", "passphrase", "--config", "manager.toml", "--yes"
+        )
         self.start_manager()
         self.add(third)
         self.expect_visit(third, 7)
