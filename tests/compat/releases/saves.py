@@ -27,6 +27,7 @@ class Version4:
         self._has_old_runners = False
         # Cluster version 1 has no state directories.
         self._has_archives = False
+        self._has_project = False
         self._words: dict[str, str] = {}
 
     def _deploy(self, name: str, runner: str, **checkpoint: int) -> None:
@@ -82,6 +83,15 @@ class Version4:
         self._cli("--timeout=60s", "agent", "checkpoint", "put", name, path)
         self._words[name] = "uploaded"
 
+    def _deploy_project(self, binary: Path, word: str, runner: str, *flags: str) -> str:
+        """Each start appends a word to two files beside the code, of which version 0.3 keeps one. Returns both."""
+        project = self._cluster.directory / "diary"
+        project.mkdir(exist_ok=True)
+        (project / "quorate.toml").write_text(f'keep_files = ["listed"]\nconstraints = "runner={runner}"')
+        (project / "run.sh").write_text(f"printf {word} >>listed; printf {word} >>upload; exec /bin/sleep 100000")
+        self._cluster.cli(binary, "deploy", project, *flags, "--", "/bin/sh", "run.sh")
+        return self._cli("agent", "exec", "diary", "--", "/bin/cat", "listed", "upload")
+
     def require_rejected(self) -> None:
         self._has_old_runners, self._has_archives = True, self._cluster.version() >= 2
         self._cluster.add_runners(OLD_RUNNERS, self._cluster.first_binary)
@@ -93,6 +103,10 @@ class Version4:
             self._pause("archived")
             require_finalize_advice({"a checkpoint above 64 MiB": partial(self._put_large, "archived")})
             progress("  state directories are saved as archives, and one above 64 MiB was rejected")
+        self._has_project = self._cluster.version() >= 3
+        if self._has_project:
+            self._deploy_project(self._cluster.first_binary, "a", RUNNERS[0])
+            require_finalize_advice({"`files`": partial(self._cli, "agent", "update", "diary", "--keep-files")})
         # The checks of the other versions expect new runners.
         self._cli("container", "cordon", *OLD_RUNNERS)
 
@@ -111,7 +125,16 @@ class Version4:
         if self._has_archives:
             self._use_archives()
         self._use_large_archive()
+        self._use_kept_files()
         progress("  incremental saves and archives above 64 MiB work")
+
+    def _use_kept_files(self) -> None:
+        self._deploy_project(self._binary, "b", RUNNERS[1], "--keep-files")
+        self._cluster.cli(self._cluster.first_binary, "agent", "get", "diary")
+        if self._has_project:
+            found = self._deploy_project(self._cluster.first_binary, "c", RUNNERS[0])
+            require(found == "abcabc", f"agent diary has {found!r} in its files")
+            progress("  the files of an old project are carried over, and outlive a deploy with the old command line")
 
     def _require_old_runners_avoided(self, name: str) -> None:
         reason = "older than 0.4" if self._has_archives else "older than 0.2"
