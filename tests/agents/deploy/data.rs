@@ -212,3 +212,17 @@ time.sleep(1000)");
     stage.ok("agent migrate bot").await;
     prints(&stage, "bot", "xxx 200 200 412").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_outlives_the_deploy_that_stops_excluding_it() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let project = Project::new(&stage, "bot");
+    project.write("run.sh", "printf x >> notes; echo $(cat notes); exec sleep 1000");
+    project.write("quorate.toml", "files.exclude = ['notes']");
+    deploy(&stage, "bot").await;
+    project.write("quorate.toml", "");
+    deploy(&stage, "bot").await;
+    // The first generation's last save has it, wherever the second one starts.
+    stage.ok("agent rollback bot --restore-data --wait").await;
+    prints(&stage, "bot", "xx").await;
+}

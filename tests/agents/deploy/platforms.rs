@@ -163,7 +163,7 @@ async fn a_database_that_the_release_command_creates_beside_the_code_reaches_the
         "worker: sh run.sh\nrelease: echo migrated > ${DB:-db.sqlite3}\n",
     );
     project.write("run.sh", "cat db.sqlite3 || echo no file; exec sleep 1000");
-    let (_, said) = deploy(&stage, "shop --env MODE=fast").await;
+    let (_, said) = deploy(&stage, "shop --env MODE=fast --keep-files=false").await;
     assert!(said.contains("loses the data"), "{said}");
     prints(&stage, "shop", "migrated").await;
     assert_eq!(deploy(&stage, "shop --env MODE=fast").await.0["changed"], false);

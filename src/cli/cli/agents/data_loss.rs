@@ -141,7 +141,7 @@ impl Search {
                 stops_scripts: may_rely_on_writable_code(current) && !invocation.is_restart,
                 is_in_code: true,
                 remedy: match next.is_some_and(AgentSpec::keeps_files) {
-                    true => "upgrade the replica's runner to version 0.4 first",
+                    true => "copy it into the project: it is not carried over from a runner before 0.4, or if files were kept earlier",
                     false => "pass --keep-files to `quorate deploy` or `quorate agent update`",
                 },
             });
@@ -288,8 +288,20 @@ pub(super) async fn before_restart(client: &Client, name: &str) -> Result<(), Cl
         .await
 }
 
-/// Whether a replica may have a runner that cannot carry its files over.
-async fn has_old_runner(client: &Client, name: &str) -> Result<bool, CliError> {
+/// Whether the files of a replica may not be carried over: its runner is too old, or earlier saves return instead.
+async fn may_not_carry(client: &Client, current: &AgentSpec) -> Result<bool, CliError> {
+    let name = current.name.as_str();
+    let has_other_saves =
+        |past: &AgentSpec| past.keeps_files() || past.has_state_dir() && !current.has_state_dir();
+    if client
+        .agent_history(name)
+        .await?
+        .items
+        .iter()
+        .any(|past| has_other_saves(&past.spec))
+    {
+        return Ok(true);
+    }
     for id in client
         .agent(name)
         .await?
@@ -328,7 +340,7 @@ impl DiscardArgs {
         }
         invocation.is_carried_over = !current.keeps_files()
             && next.is_some_and(AgentSpec::keeps_code)
-            && !has_old_runner(client, &current.name).await?;
+            && !may_not_carry(client, current).await?;
         let change = if invocation.is_restart {
             "restart"
         } else {
@@ -393,50 +405,5 @@ impl DiscardArgs {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_databases_uploads_and_declared_files_stop_a_script() {
-        let search = Search {
-            declared: vec!["/etc/app.json".into()],
-            stops_scripts: true,
-            ..Search::default()
-        };
-        let scratch = "./http_cache.sqlite /app/.mypy_cache/a /app/__pycache__/a /app/logs/today /app/data/app.log.1 /app/nohup.out \
-            /app/var/cache/a.db /app/a.egg-info/PKG-INFO /app/staticfiles/media/a.js ./celerybeat-schedule.db";
-        let other = "/app/package-lock.json /app/notes.txt ./.langchain.db /root/.pki/cert9.db";
-        let data = "./.chat.sqlite ./app.db ./blog.sqlite3-wal ./log.db /app/.data/a /app/uploads/a.png /etc/app.json";
-        for (paths, expected) in [(scratch, None), (other, Some(false)), (data, Some(true))] {
-            for path in paths.split_whitespace() {
-                let found = (!is_scratch(path)).then(|| search.is_stopped_by(path));
-                assert_eq!(found, expected, "{path}");
-            }
-        }
-    }
-
-    #[test]
-    fn what_the_last_release_could_update_does_not_stop_a_script() {
-        let code = json!({"code": "0".repeat(64), "writable": true});
-        let container = json!({"project": "shop", "mounts": [{"kind": "empty", "target": "/app"}]});
-        let service = json!({"image": "a", "container": container, "labels": {PROJECT_LABEL: "shop"}});
-        for (mut fields, is_strict_apply, expected) in [
-            (json!({"bundles": code, "args": ["main.py"]}), true, false),
-            (json!({"bundles": code, "args": [LAUNCHER.0]}), false, true),
-            (service.clone(), false, false),
-            (service, true, true),
-            (json!({"image": "a", "container": container}), false, true),
-        ] {
-            (fields["name"], fields["command"]) = (json!("shop"), json!("python3"));
-            let spec: AgentSpec = serde_json::from_value(fields.clone()).unwrap();
-            let invocation = Invocation {
-                is_strict_apply,
-                ..Invocation::default()
-            };
-            let searches = Search::all(&spec, None, invocation);
-            assert_eq!(searches[0].stops_scripts, expected, "{fields}");
-        }
-    }
-}
+#[path = "data_loss_tests.rs"]
+mod tests;

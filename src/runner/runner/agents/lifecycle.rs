@@ -431,7 +431,7 @@ impl Lifecycle<'_> {
         let healthy = self.setup.record.healthy;
         words.extend((!healthy).then(|| readiness::waiting_for(&self.order.spec)));
         words.extend(self.origin.words().map(str::to_owned));
-        words.extend(self.setup.words());
+        words.extend(self.setup.words(self.actor.checkpoint.unsaved.borrow().is_none()));
         words.extend(self.actor.checkpoint.words());
         self.report(
             if healthy {

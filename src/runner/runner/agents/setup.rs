@@ -219,8 +219,8 @@ impl Setup {
         ))
     }
 
-    /// What an operator is told of it.
-    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> {
+    /// Its clauses of the replica's reason. A reason is limited, and the long notes must not displace a failure to save.
+    pub(in crate::runner) fn words(&self, with_notes: bool) -> impl Iterator<Item = String> {
         let Record { gpus, inputs, .. } = &self.record;
         let limit = self.launch.options.limit.words().map(str::to_owned);
         let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", gpus::devices(gpus)));
@@ -230,7 +230,7 @@ impl Setup {
         limit
             .into_iter()
             .chain(gpus)
-            .chain(self.notes.clone())
+            .chain(self.notes.iter().filter(move |_| with_notes).cloned())
             .chain(inputs)
     }
 }

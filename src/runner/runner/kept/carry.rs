@@ -68,7 +68,7 @@ impl Actor {
             }),
             ..order.clone()
         };
-        let latest = self.checkpoint.latest().filter(|_| !order.spec.has_state_dir());
+        let latest = self.checkpoint.latest().filter(|_| !order.spec.has_saves());
         let earlier = self
             .context
             .facilities
@@ -119,12 +119,16 @@ fn move_files(
         Some(own) if own.predates_boot() => return Ok(()),
         Some(own) => Marker { dirty: true, ..own }.write(&entry)?,
         // No process has run here.
-        None if spec.has_state_dir() || !home.join(WORK).exists() => return Ok(()),
+        None if spec.has_saves() || !home.join(WORK).exists() => return Ok(()),
         None => {
             services.state.clear(&entry)?;
             Dir::open(&entry)?.provide(DIR, None)?;
             marker.write(&entry)?;
         }
+    }
+    // Only its exclusions change.
+    if spec.keeps_files() {
+        return Ok(());
     }
     let files = open_files(&entry)?;
     if let Some((bundles, code)) = spec

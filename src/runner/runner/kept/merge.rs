@@ -176,7 +176,14 @@ impl Merge<'_> {
             self.new.own.insert(path.into());
             return Ok(());
         }
-        let stays = earlier.is_none() && !old.differs(&self.new, path);
+        // Rolling back a deploy that spared a file must not replace it with the earlier bundle's first content.
+        let was_spared = old.get(path).is_none()
+            || [&old.own, &old.hidden]
+                .iter()
+                .any(|paths| paths.contains(path.as_os_str()));
+        let is_spared =
+            found == Found::Written && was_spared && old.previous == self.new.bundle && !is_directory;
+        let stays = earlier.is_none() && (is_spared || !old.differs(&self.new, path));
         match found {
             Found::Original if !stays || is_interrupted => fs::remove_file(&at)?,
             Found::Written if !stays && (next.is_some() || earlier.is_some()) => self.move_away(&at, path)?,

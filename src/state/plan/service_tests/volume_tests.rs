@@ -105,6 +105,7 @@ fn a_project_moves_by_itself_only_if_it_asks_and_all_of_its_volumes_are_saved() 
 
 #[test]
 fn a_moved_volume_gets_a_new_name_and_nobody_uses_it_before_its_restore() {
+    move_project(&mut running(mounting("d", false), json!({})), Some("e2")).unwrap_err();
     let mut bench = saved(json!({}));
     deploy(&mut bench, 2, mounting("d", true)).unwrap();
     create_pool(&mut bench, 2);

@@ -12,7 +12,9 @@ use super::{
 };
 use crate::{
     command::{AgentEdit, Outcome, Rejection},
-    model::{Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, PastSpec, Placement},
+    model::{
+        Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, Handover, PastSpec, Placement,
+    },
     state::{Decision, State},
 };
 
@@ -224,7 +226,13 @@ impl State {
         };
         // A rollback replaces the code, and keeps the files that are kept now.
         if current.keeps_files() {
-            Arc::make_mut(&mut spec).files = None;
+            let spec = Arc::make_mut(&mut spec);
+            spec.files = None;
+            if let Some(bundles) = spec.bundles.as_mut().filter(|one| {
+                one.writable && spec.handover == Handover::Cold && !current.kept_files().is_empty()
+            }) {
+                bundles.kept_files = current.kept_files().to_vec();
+            }
         }
         with_files_of(current, spec)
     }

@@ -98,20 +98,27 @@ impl State {
         placement.save_failure().is_some() && !self.leaves_files_behind(placement)
     }
 
-    /// The policy with which a placement saves its files at its end, if only its successor's spec keeps them.
+    /// The policy with which a placement saves its files at its end, if its successor's spec may keep more of them.
     #[doc(hidden)]
     pub fn carried_files(&self, placement: &Placement) -> Option<FilesPolicy> {
         let (next, own) = (
             &self.agents.get(&placement.replica.agent)?.spec,
             self.spec_of(placement)?,
         );
+        let may_keep_more = |files: &FilesPolicy| {
+            own.files_policy()
+                .is_none_or(|old| old.exclude != files.exclude || next.kept_files() != own.kept_files())
+        };
         let mut files = next
             .files_policy()
-            .filter(|_| next.keeps_home() && !own.keeps_files() && placement.epoch != 0)?
+            .filter(|files| next.keeps_home() && may_keep_more(files) && placement.epoch != 0)?
             .clone();
         // The placement does not know the paths that override the exclusions.
         if next.kept_files() != own.kept_files() {
             files.exclude.clear();
+        }
+        if let Some(old) = own.files_policy() {
+            files.exclude_volumes.clone_from(&old.exclude_volumes);
         }
         Some(files)
     }

@@ -172,16 +172,21 @@ impl State {
             && agents.iter().all(finds_all)
     }
 
-    /// Rejects a move that would leave a service behind, because it stays with the files that it cannot save.
+    /// Rejects a move while a running service has unsaved volumes. It would stay behind with them, or start without them.
     pub(super) fn check_saves_succeed(&self, project: &Name) -> Result<(), Rejection> {
         for agent in self
             .project_agents(project)
             .iter()
             .filter(|agent| agent.spec.keeps_files())
         {
-            if let Some(why) = self.placements_of(agent.id).find_map(|one| one.save_failure()) {
+            let replica = first_replica(agent);
+            let is_first = self.has_saved_volumes(agent)
+                && self.active(replica).is_some_and(|one| !one.is_terminal())
+                && self.checkpoint(replica).is_none();
+            let failure = self.placements_of(agent.id).find_map(|one| one.save_failure());
+            if let Some(why) = failure.or(is_first.then_some("wait for its first save")) {
                 return Err(Rejection::Busy(format!(
-                    "agent `{}` cannot save its files, so they would not follow it: {why}",
+                    "agent `{}` has not saved its files, so they would not follow it: {why}",
                     agent.spec.name
                 )));
             }

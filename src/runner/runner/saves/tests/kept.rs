@@ -160,6 +160,16 @@ fn a_replaced_file_is_named_and_retained_and_returns_with_a_rollback() {
 }
 
 #[test]
+fn a_rollback_does_not_bring_back_the_first_content_of_a_written_file() {
+    for mut project in Project::both(json!({}), &[]) {
+        project.deploy("copied=0 dropped=0");
+        project.write("copied=9 dropped=9");
+        project.deploy("copied=9");
+        assert_eq!(project.deploy("copied=0 dropped=0"), "copied=9 dropped=9");
+    }
+}
+
+#[test]
 fn an_upload_outlives_a_bundle_that_had_a_copy_of_it() {
     for mut project in Project::both(json!({}), &[]) {
         project.deploy("app=1");
@@ -201,7 +211,7 @@ fn listed_files_and_directories_get_only_their_first_content() {
         );
         project.spec.files = None;
         project.lay_out("").unwrap();
-        assert!(read(&project.replica.path("")).ends_with(" d%linked=9 d%linked-wal=9"));
+        assert!(read(&project.replica.path("")).ends_with(" d%linked=9 d%linked-wal=9 media/a=1"));
     }
 }
 
