@@ -160,14 +160,24 @@ async fn a_power_cut_keeps_saved_writes_that_the_program_did_not_sync() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs root, loop devices"]
 async fn a_power_cut_keeps_a_file_that_was_copied_from_the_bundle() {
-    let mut machine = Machine::new().await;
-    machine.on_host(r#"mkdir app; echo bundled >app/notes; echo 'keep_files = ["notes"]' >app/quorate.toml"#);
-    let project = machine.dir().join("app");
-    let deploy = format!("deploy {} --name app -- {IDLE}", project.display());
-    machine.stage.ok(&deploy).await;
-    machine.in_directory("echo synced >new; sync new .").await;
-    machine.cut_power().await;
-    assert_eq!(machine.in_directory("cat notes new").await, "bundled\nsynced\n");
+    for (keeps_files, dir) in [(false, "$QUORATE_STATE_DIR"), (true, "$QUORATE_CODE_DIR")] {
+        let mut machine = Machine::new().await;
+        machine.on_host(
+            r#"mkdir app; echo bundled >app/notes; echo 'keep_files = ["notes"]' >app/quorate.toml"#,
+        );
+        let project = machine.dir().join("app");
+        let deploy = format!(
+            "deploy {} --name app --keep-files={keeps_files} -- {IDLE}",
+            project.display()
+        );
+        machine.stage.ok(&deploy).await;
+        machine
+            .in_directory(&format!("cd {dir}; echo synced >new; sync new ."))
+            .await;
+        machine.cut_power().await;
+        let found = machine.in_directory(&format!("cd {dir}; cat notes new")).await;
+        assert_eq!(found, "bundled\nsynced\n");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
