@@ -193,7 +193,7 @@ impl Index {
         Ok(false)
     }
 
-    /// What interrupted deploys may have put at a path. It is empty if they may only have removed it.
+    /// The entries that interrupted deploys may have put at a path. The list is empty if they may only have removed it.
     pub(super) fn attempts(&self, path: &Path) -> Option<&Vec<Original>> {
         self.attempted
             .get(path.parent()?.as_os_str())?

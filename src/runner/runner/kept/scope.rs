@@ -87,7 +87,7 @@ impl Scope {
         files.chain(self.volumes.iter().map(|one| (&*one.name, &*one.path)))
     }
 
-    /// What to pass to `openat` for an entry: its name, or an absolute path for one of the places.
+    /// The `openat` argument for an entry: its name, or an absolute path for one of the places.
     pub(in crate::runner) fn locate(&self, path: &Path) -> OsString {
         let files = self
             .files

@@ -96,7 +96,7 @@ pub(in crate::runner) fn cancel_restores(spec: &AgentSpec) -> io::Result<()> {
     )
 }
 
-/// A runner that is not root shares its user with the program. What it may not change, the program has not changed either.
+/// Ignores entries that the runner cannot change. A non-root runner has the same user as the program, which cannot change them either.
 fn ignore_denied(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error)
