@@ -24,7 +24,7 @@ use crate::{
     dns,
     probe::{self, Host, Invitation, ProbeError},
     runner::{Runner, RunnerError, connection::link::Pinned, error::SessionError, join_token},
-    security::{self, Fingerprint, JoinToken},
+    security::{self, Fingerprint},
     task::SpawnBoxed,
 };
 
@@ -56,12 +56,19 @@ pub(in crate::runner) struct JoinListener {
 }
 
 impl JoinListener {
-    /// Listens, if the configuration says so.
+    /// Listens, if the configuration says so. With `has_key`, the runner has joined before, and its certificate has expired.
     pub(in crate::runner) async fn open(
         config: &RunnerConfig,
-        token: Option<JoinToken>,
+        has_key: bool,
     ) -> Result<Option<Self>, RunnerError> {
-        let Some(address) = &config.probe.listen else {
+        let token = match join_token(config) {
+            // A runner deletes its token file after joining, and needs only its key to return.
+            Err(error) if config.has_join_token() && !has_key => return Err(error),
+            token => token.ok(),
+        };
+        // With neither a token nor a CA, any cluster could invite it.
+        let may_listen = token.is_some() || config.probe.ca.is_some() || config.probe.trust_first;
+        let Some(address) = config.probe.listen.as_ref().filter(|_| may_listen) else {
             return Ok(None);
         };
         let leaf = security::probe_key(&config.data_dir)?;
@@ -125,11 +132,7 @@ impl Runner {
         if joined {
             *join_listener = None;
         } else if join_listener.is_none() {
-            let token = match config.has_join_token() {
-                true => Some(join_token(config)?),
-                false => None,
-            };
-            *join_listener = JoinListener::open(config, token).await?;
+            *join_listener = JoinListener::open(config, self.identity.is_some()).await?;
         }
         Ok(())
     }
@@ -320,6 +323,21 @@ mod tests {
     /// A hang timeout.
     const PATIENCE: Duration = Duration::from_secs(60);
 
+    #[tokio::test]
+    async fn a_returning_runner_needs_no_token_file_and_is_not_open_to_any_cluster() {
+        security::install_crypto();
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = RunnerConfig {
+            name: "box".into(),
+            data_dir: dir.path().into(),
+            join_token_file: Some(dir.path().join("join.token")),
+            ..RunnerConfig::default()
+        };
+        config.probe.listen = Some("127.0.0.1:7403".parse().unwrap());
+        assert!(JoinListener::open(&config, false).await.is_err());
+        assert!(JoinListener::open(&config, true).await.unwrap().is_none());
+    }
+
     /// A join listener without a token, which anybody may invite.
     async fn open() -> (SocketAddr, Fingerprint, mpsc::Receiver<Proven>, JoinSet<()>) {
         security::install_crypto();
@@ -375,7 +393,9 @@ mod tests {
         for listener in [&nowhere, &listener] {
             let opened = prober.again(place, &key.to_string()).await.unwrap();
             let managers = vec![listener.local_addr().unwrap().to_string()];
-            let token = JoinToken::generate(ca.fingerprint()).unwrap().to_string();
+            let token = security::JoinToken::generate(ca.fingerprint())
+                .unwrap()
+                .to_string();
             opened.invite(managers, Some(token)).await.unwrap();
         }
         let met = async { manager.accept(listener.accept().await.unwrap().0).await.unwrap() };
