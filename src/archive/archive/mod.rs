@@ -123,6 +123,16 @@ pub fn list_files(archive: &[u8]) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Whether a file is an uncompressed archive that has the directory `name` at its top.
+#[doc(hidden)]
+pub fn has_directory(mut file: &std::fs::File, name: &str) -> io::Result<bool> {
+    io::Seek::rewind(&mut file)?;
+    let mut archive = tar::Archive::new(file);
+    let mut entries = archive.entries_with_seek()?.map_while(Result::ok);
+    let is_below = |path: &Path| path.strip_prefix(".").unwrap_or(path).starts_with(name);
+    Ok(entries.any(|entry| entry.path().is_ok_and(|path| is_below(&path))))
+}
+
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
 #[doc(hidden)]
 pub fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {

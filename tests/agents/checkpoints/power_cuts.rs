@@ -160,7 +160,11 @@ async fn a_power_cut_keeps_saved_writes_that_the_program_did_not_sync() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs root, loop devices"]
 async fn a_power_cut_keeps_a_file_that_was_copied_from_the_bundle() {
-    for (keeps_files, dir) in [(false, "$QUORATE_STATE_DIR"), (true, "$QUORATE_CODE_DIR")] {
+    for (keeps_files, dir) in [
+        (false, "$QUORATE_STATE_DIR"),
+        (true, "$QUORATE_STATE_DIR"),
+        (true, "$QUORATE_CODE_DIR"),
+    ] {
         let mut machine = Machine::new().await;
         machine.on_host(
             r#"mkdir app; echo bundled >app/notes; echo 'keep_files = ["notes"]' >app/quorate.toml"#,

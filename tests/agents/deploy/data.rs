@@ -211,6 +211,35 @@ time.sleep(1000)");
     prints(&stage, "bot", "xx 200 200 412").await;
     stage.ok("agent migrate bot").await;
     prints(&stage, "bot", "xxx 200 200 412").await;
+    deploy(&stage, "bot --keep-files=false").await;
+    prints(&stage, "bot", "xxxx 200 200 412").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn formerly_kept_files_are_no_checkpoint_and_an_upload_does_not_drop_them_silently() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let project = Project::new(&stage, "bot");
+    project.write("quorate.toml", "update.settle = '1s'");
+    project.write(
+        "run.sh",
+        "touch notes; test -e $QUORATE_CHECKPOINT; echo $STEP $?; exec sleep 1000",
+    );
+    deploy(&stage, "bot --keep-files").await;
+    deploy(&stage, "bot --keep-files=false --env STEP=off").await;
+    prints(&stage, "bot", "off 1").await;
+
+    deploy(&stage, "bot --keep-files").await;
+    stage.ok("agent pause bot --wait").await;
+    assert!(!on_terminal(&stage, "agent checkpoint put bot bot/run.sh", "n\n").await);
+    stage.ok("agent checkpoint get bot --out files.tar").await;
+    for (file, is_warned) in [("files.tar", false), ("bot/run.sh", true)] {
+        let output = stage.fed(&format!("agent checkpoint put bot {file}"), b"").await;
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && said.contains("starts without the files") == is_warned,
+            "{said}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

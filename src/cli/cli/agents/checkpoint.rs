@@ -11,10 +11,11 @@ use std::{
 use clap::Subcommand;
 
 use crate::{
+    archive,
     cli::{
         CliError, Context,
         args::{
-            confirm::ConfirmArgs,
+            confirm::{ConfirmArgs, agreed, can_ask},
             listing::{Labelled, Listing},
         },
         containers::container::condition,
@@ -159,6 +160,7 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             if_version,
         } => {
             let (file, blob) = open_upload(&file)?;
+            check_kept_files(client, &name, replica, &file).await?;
             let read = |offset, size| {
                 let mut part = vec![0; size];
                 file.read_exact_at(&mut part, offset).map(|()| part.into())
@@ -186,6 +188,38 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             output.changed(&format!("checkpoint {version} deleted"), &changed)
         }
     }
+}
+
+/// Asks a terminal before an upload without kept files replaces those of a replica. A script for version 0.3 is only warned.
+async fn check_kept_files(client: &Client, name: &str, replica: u32, upload: &File) -> Result<(), CliError> {
+    // The upload itself reports why the agent cannot be read.
+    let keeps_files = client
+        .agent(name)
+        .await
+        .is_ok_and(|agent| agent.spec.keeps_home());
+    if !keeps_files || archive::has_directory(upload, ".quorate-files").unwrap_or(false) {
+        return Ok(());
+    }
+    let all = all_pages(Page::default(), async |page: &Page| {
+        client.checkpoints_without_digests(name, page).await
+    })
+    .await?;
+    let Some(latest) = all.items.iter().rfind(|one| one.replica == replica) else {
+        return Ok(());
+    };
+    let what = format!(
+        "the upload has no `.quorate-files`, so {name}/{replica} starts without the files beside its code and in its home"
+    );
+    let remedy = format!(
+        "to keep them, change and upload the archive from `quorate agent checkpoint get {name} {}`",
+        latest.version
+    );
+    if !can_ask() {
+        eprintln!("warning: {what}; {remedy}");
+    } else if !agreed(&format!("{what}. Continue?")) {
+        return Err(CliError::local(what, format!("nothing was changed; {remedy}")));
+    }
+    Ok(())
 }
 
 fn temporary_file_failed(error: io::Error) -> CliError {

@@ -1,4 +1,4 @@
-//! Files beside the code that outlive its copy, because they are links into the state directory. An agent with `files` has no links.
+//! Files beside the code that outlive its copy, because they are links into the state directory. An agent with `files` needs none.
 //!
 //! SQLite resolves such a link, so its journal is in the state directory too. The runner may have more rights than the agent, so it
 //! makes the links before the agent can enter the copy, and writes only new files at the top of the state directory.

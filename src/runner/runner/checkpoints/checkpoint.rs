@@ -64,6 +64,8 @@ struct Known {
     /// The epoch and the checkpoint of the last order that was looked at.
     told: (Revision, Option<Checkpoint>),
     latest: Option<Checkpoint>,
+    /// A save of formerly kept files without a checkpoint of the local API. To the program, it does not exist.
+    hidden: Option<Checkpoint>,
     owner: Option<Account>,
     /// Why saves of the state directory cost more than usual.
     note: Option<&'static str>,
@@ -132,6 +134,12 @@ impl CheckpointFile {
         self.known().latest
     }
 
+    /// The latest checkpoint, as the program sees it.
+    fn visible(&self) -> Option<Checkpoint> {
+        let known = self.known();
+        known.latest.filter(|_| known.latest != known.hidden)
+    }
+
     pub(in crate::runner) fn set_latest(&self, latest: Option<Checkpoint>) {
         self.known().latest = latest;
     }
@@ -173,12 +181,8 @@ impl CheckpointFile {
 
     /// Lets this user read the file, now and whenever it is replaced.
     pub(in crate::runner) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
-        let has_one = {
-            let mut known = self.known();
-            known.owner = owner;
-            known.latest.is_some()
-        };
-        match has_one && !self.is_streamed() {
+        self.known().owner = owner;
+        match self.visible().is_some() && !self.is_streamed() {
             true => self.put_in_place(FILE).await,
             false => Ok(()),
         }
@@ -201,7 +205,7 @@ impl CheckpointFile {
     pub(in crate::runner) async fn provide(&self) -> Result<Option<(Checkpoint, File)>, String> {
         let mut fetched = self.turn.lock().await;
         loop {
-            let Some(latest) = self.known().latest else {
+            let Some(latest) = self.visible() else {
                 return self.clear(FILE).await.map(|()| None);
             };
             if !self.holds(FILE, latest.blob).await {
@@ -213,6 +217,7 @@ impl CheckpointFile {
                     }
                     Err(CallResponse::Failed(why) | CallResponse::Fenced(why)) => return Err(why),
                     Err(_) => return Err("unexpected response from the manager".into()),
+                    Ok(()) if self.visible().is_none() => continue,
                     // The fetch has verified the file.
                     Ok(()) => {}
                 }
@@ -250,19 +255,24 @@ impl CheckpointFile {
             *fetched = Some(checkpoint.blob);
         }
         if checkpoint.incremental {
-            let path = self.path(FETCHED);
+            let (path, is_plain) = (self.path(FETCHED), !self.orders.borrow().spec.has_saves());
             let downloaded = Box::pin(download::to_file(
                 &self.facilities,
                 self.placement,
                 checkpoint,
+                is_plain,
                 &path,
             ))
             .await;
-            downloaded.map_err(|error| {
+            let exists = downloaded.map_err(|error| {
                 error
                     .downcast()
                     .map_or_else(failed, |Replaced(latest)| CallResponse::Latest(latest))
             })?;
+            if !exists {
+                self.known().hidden = Some(checkpoint);
+                return Ok(());
+            }
             return self.put_in_place(FETCHED).await.map_err(failed);
         }
         transfer::fetch(
@@ -347,14 +357,15 @@ impl CheckpointFile {
         let saved = loop {
             let latest = self.known().latest;
             let after = latest.map(|latest| latest.version);
-            if !condition.holds(after) {
+            let current = after.filter(|_| latest != self.known().hidden);
+            if !condition.holds(current) {
                 if let Some(own) = latest.filter(|one| (one.blob, one.epoch) == (blob, epoch)) {
                     break own;
                 }
                 if in_doubt && latest.is_some_and(|one| one.epoch > epoch) {
                     return Err(outcome_unknown("a later epoch has saved another checkpoint"));
                 }
-                return Err(unexpected_version(after));
+                return Err(unexpected_version(current));
             }
             let (placement, uplink) = (self.placement, &self.facilities.uplink);
             let (answer, may_be_saved) = match chunks {

@@ -21,10 +21,13 @@ use crate::{
             context::RunnerServices,
             placement::{Actor, DesiredPlacement},
         },
+        kept::{SAVED_FILES, local_checkpoint},
         saves::remote::{RemoteSave, Replaced},
     },
-    save_format::{Export, Tree},
+    save_format::{Entry, Export, Tree},
 };
+
+const TAR_HEADER_BYTES: usize = 512;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 
@@ -34,24 +37,41 @@ const PARTS_IN_FLIGHT: usize = 3;
 /// Chooses the entries of a save by their paths.
 pub(super) type Selection<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
-/// Writes a save's archive to a new file.
+/// Writes a save's archive to a new file. Returns whether there was anything to write.
+///
+/// With `is_plain`, the agent has no saves any more. Of a save with kept files, it gets only the checkpoint of the local API.
 pub(super) async fn to_file(
     services: &RunnerServices,
     placement: PlacementId,
     save: Checkpoint,
+    is_plain: bool,
     path: &Path,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     let (remote, tree) = RemoteSave::open(services, placement, save).await?;
+    let own = Path::new(SAVED_FILES).join(local_checkpoint::FILE);
+    let own_size = match tree.get(&own) {
+        _ if !is_plain || tree.get(SAVED_FILES.as_ref()).is_none() => None,
+        Some(entry @ Entry::File(_)) => Some(entry.size()),
+        _ => return Ok(false),
+    };
     let mut file = tokio::fs::File::options()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(path)
         .await?;
-    for part in Export::new(&tree) {
-        file.write_all(&remote.fill(part).await?).await?;
+    let is_wanted = |path: &Path| own_size.is_none() || path == own;
+    // The archive of one file with a short name is a header, the content and padding.
+    let mut skipped = own_size.map_or(0, |_| TAR_HEADER_BYTES);
+    for part in Export::of_some(&tree, &is_wanted) {
+        file.write_all(&remote.fill(part).await?[skipped..]).await?;
+        skipped = 0;
     }
-    file.flush().await
+    file.flush().await?;
+    if let Some(size) = own_size {
+        file.set_len(size).await?;
+    }
+    Ok(true)
 }
 
 /// The parts of an archive, as a blocking reader.

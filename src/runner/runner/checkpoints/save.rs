@@ -85,13 +85,13 @@ impl Actor {
         let (mut saved, mut was_quiet) = (Instant::now(), false);
         loop {
             let began = tokio::select! {
-                            tick = ticks.tick() => tick,
-            () = self.checkpoint.save_wanted.notified() => Instant::now(),
-                            Some(()) = self.await_write(), if was_quiet => {
-                                ticks.reset();
-                                Instant::now()
-                            }
-                        };
+                tick = ticks.tick() => tick,
+                () = self.checkpoint.save_wanted.notified() => Instant::now(),
+                Some(()) = self.await_write(), if was_quiet => {
+                    ticks.reset();
+                    Instant::now()
+                }
+            };
             was_quiet = self.checkpoint.saver.lock().await.unsaved_since().is_none();
             if !self
                 .is_save_due(&order, &shims, began.saturating_duration_since(saved))

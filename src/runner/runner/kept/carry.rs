@@ -13,7 +13,8 @@ use super::{
     CODE, FILES, HOME, SAVED_FILES,
     dir::Dir,
     index::{Index, database_files, name_of},
-    layout::{COMPLETE, open_files, unlink_kept_files},
+    layout::{COMPLETE, open_files},
+    listed::unlink_kept_files,
     local_checkpoint,
 };
 use crate::{
@@ -47,7 +48,9 @@ impl Actor {
                 Err(error) => self.report(
                     order,
                     AgentState::Stopping,
-                    format!("cannot carry its files over: {error}; trying again"),
+                    format!(
+                        "cannot carry its files over: {error}; trying again, because a start would lose them"
+                    ),
                     0,
                 ),
             }

@@ -13,7 +13,8 @@ use rustix::fs::FileType;
 use super::{
     CODE, FILES, HOME, REPLACED, SAVED_FILES,
     dir::Dir,
-    index::{Index, Original, database_files, name_of},
+    index::{Index, Original},
+    listed::{add_aliases, relink_kept_files, unlink_kept_files},
     local_checkpoint,
     merge::Merge,
     scope::BYTECODE,
@@ -22,7 +23,6 @@ use crate::{
     model::{AgentSpec, BundleId, Generation},
     runner::{
         agents::removal,
-        bundles::kept_files::KeptFiles,
         checkpoints::{
             flush::{Flush, sync_dir},
             ownership,
@@ -100,6 +100,9 @@ impl Layout<'_> {
             .iter()
             .filter_map(|path| Path::new(path).parent());
         parents.for_each(|dir| _ = code.provide(dir, self.owner));
+        if self.spec.has_state_dir() {
+            add_aliases(&state, self.spec.kept_files());
+        }
         Ok(())
     }
 
@@ -154,60 +157,6 @@ pub(super) fn open_files(entry: &Path) -> io::Result<Dir> {
     )?;
     files.0.set_permissions(Permissions::from_mode(0o711))?;
     Ok(files)
-}
-
-/// Moves the `keep_files` that were [links into the state directory](KeptFiles) to their own paths.
-pub(super) fn unlink_kept_files(
-    entry: &Path,
-    code: &Dir,
-    paths: &[String],
-    owner: Option<Account>,
-) -> io::Result<()> {
-    let state = Dir::open(&entry.join(DIR))?;
-    for path in paths.iter().map(Path::new) {
-        let (stored, name) = (KeptFiles::name_of(&path.to_string_lossy()), name_of(path));
-        if let Some((parent, _)) = files::open_parent(&code.0, path)? {
-            let parent = Dir(parent);
-            if fs::read_link(parent.at(name))
-                .is_ok_and(|target| target.is_absolute() && target.ends_with(Path::new(DIR).join(&stored)))
-            {
-                fs::remove_file(parent.at(name))?;
-            } else if parent.kind(name)?.is_some() {
-                continue;
-            }
-        }
-        if state.kind(&stored)?.is_none() {
-            continue;
-        }
-        let parent = code.provide(path.parent().unwrap_or(path), owner)?;
-        // The database moves last, so the next attempt completes an interrupted one.
-        for (from, to) in database_files(stored.as_ref()).iter().zip(database_files(path)) {
-            ignore_absent(fs::rename(state.at(from), parent.at(name_of(&to))))?;
-        }
-    }
-    Ok(())
-}
-
-/// The reverse, for a spec that has turned `files` off.
-fn relink_kept_files(state: &Dir, paths: &[String]) -> io::Result<()> {
-    for path in paths {
-        let (saved, stored) = (
-            Path::new(SAVED_FILES).join(CODE).join(path),
-            KeptFiles::name_of(path),
-        );
-        let parent = files::open_parent(&state.0, &saved)?.map(|(parent, _)| Dir(parent));
-        if let (Some(parent), None) = (parent, state.kind(&stored)?) {
-            for (from, to) in database_files(&saved).iter().zip(database_files(stored.as_ref())) {
-                if parent
-                    .kind(name_of(from))?
-                    .is_some_and(|kind| kind != FileType::Symlink)
-                {
-                    fs::rename(parent.at(name_of(from)), state.at(to))?;
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 /// The clauses about its files in the reason of a running replica.

@@ -58,10 +58,11 @@ impl CheckpointFile {
     /// The version, the content and the size of the checkpoint that the local API returns.
     pub(in crate::runner) async fn read(&self) -> Result<Option<(Revision, tokio::fs::File, u64)>, String> {
         let Some(files) = self.kept_files() else {
-            return Ok(self
-                .provide()
-                .await?
-                .map(|(latest, file)| (latest.version, file, latest.blob.bytes)));
+            let Some((latest, file)) = self.provide().await? else {
+                return Ok(None);
+            };
+            let size = file.metadata().await.map_err(|error| error.to_string())?.len();
+            return Ok(Some((latest.version, file, size)));
         };
         let _turn = self.turn.lock().await;
         let sized =

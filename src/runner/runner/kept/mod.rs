@@ -21,6 +21,7 @@ pub(super) mod carry;
 mod dir;
 pub(super) mod index;
 pub(super) mod layout;
+mod listed;
 pub(super) mod local_checkpoint;
 mod merge;
 pub(super) mod scope;

@@ -17,6 +17,7 @@ use super::{
     CODE, FILES, HOME, SAVED_FILES,
     dir::Dir,
     index::{Index, Original, database_files, is_listed},
+    listed::is_alias,
     volumes::{self, Volume},
 };
 use crate::{
@@ -188,8 +189,11 @@ impl Scope {
         self.original(path).is_some()
     }
 
-    /// Whether a file or a link is left out because the bundle has the same.
+    /// Whether a file or a link is left out because the bundle has the same, or each start creates it.
     pub(in crate::runner) fn is_original(&self, parent: &File, path: &Path, stat: &Stat) -> io::Result<bool> {
+        if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink && path.iter().count() == 1 {
+            return Ok(is_alias(&Dir(parent.try_clone()?), path));
+        }
         let Some((inner, original)) = below(path, CODE)
             .zip(self.original(path))
             .filter(|(inner, _)| !is_listed(&self.kept, inner))

@@ -216,6 +216,23 @@ fn listed_files_and_directories_get_only_their_first_content() {
 }
 
 #[test]
+fn a_listed_file_is_in_the_state_directory_whether_or_not_files_are_kept() {
+    for mut project in Project::both(json!({}), &["data/a"]) {
+        project.spec.checkpoint.get_or_insert_default().directory = true;
+        let stored = project.replica.path("data%a");
+        project.deploy("main=1");
+        assert_eq!(project.deploy("main=2"), "main=2");
+        fs::write(&stored, "own").unwrap();
+        assert_eq!(project.saved("code"), "data/a=own");
+        assert_eq!(project.deploy("main=3"), "data/a=own main=3");
+        assert!(!project.replica.restore().join("data%a").is_symlink());
+        project.spec.files = None;
+        project.lay_out("main=4").unwrap();
+        assert_eq!(fs::read_to_string(stored).unwrap(), "own");
+    }
+}
+
+#[test]
 fn a_save_has_neither_the_bundle_nor_caches_nor_exclusions() {
     for mut project in Project::both(json!({"exclude": ["*.log", "/tmp/"]}), &[]) {
         project.deploy("app=1 node_modules/lib=1");
