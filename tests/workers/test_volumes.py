@@ -1,5 +1,6 @@
 """A Compose project with nginx, PostgreSQL and Redis on real engines, which are rebooted and destroyed."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -128,6 +129,20 @@ class Shop(CommandLineTest):
     def went_back(self):
         return self.get("agent", "get", "shop-db")["replicas"][0].get("went_back")
 
+    def cut_power(self, engine):
+        """A state directory is in no volume, so its unsaved writes need their container to be started again."""
+        script = "cd $QUORATE_STATE_DIR; echo row >> note; echo has $(cat note).; exec busybox sleep 1000"
+        spec = {"name": "notes", "image": "shop-redis", "command": "sh", "args": ["-c", script]}
+        (self.home / "notes.json").write_text(json.dumps(spec | {"checkpoint": {"directory": True, "every_seconds": 3600}}))
+        self.cli("agent", "deploy", "-f", "notes.json", "--wait=4m")
+        until("it has written", lambda: "has row." in self.attempt("agent", "logs", "notes").stdout)
+        engine.power_off()
+        until("its container is lost", lambda: self.get("agent", "get", "notes")["replicas"][0]["state"] == "pending")
+        engine.boot()
+        until("it has its write", lambda: "has row row." in self.attempt("agent", "logs", "notes").stdout)
+        self.cli("agent", "rm", "notes", "--yes")
+        until("it is removed", lambda: "notes" not in self.listed("agent"))
+
     def test_the_rows_outlive_updates_moves_an_engine_and_the_cluster(self):
         first, second, third = self.engines
         self.add(first)
@@ -141,8 +156,7 @@ class Shop(CommandLineTest):
         self.assertIn("shop-proxy is unchanged", self.apply())
         self.assertTrue(self.expect_visit(first, 2).startswith("second"))
 
-        first.power_off()
-        first.boot()
+        self.cut_power(first)
         self.expect_visit(first, 3)
 
         # The volumes that stay on the first engine are outdated when the project returns.

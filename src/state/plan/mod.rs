@@ -11,6 +11,7 @@
 
 mod agents;
 mod deprecated;
+mod failover;
 mod liveness;
 mod migrations;
 mod pool;
@@ -38,7 +39,7 @@ pub use self::{
     pool::{Demand, demands, replacement},
 };
 #[doc(hidden)]
-pub use self::{migrations::departure::departure, pool::growths};
+pub use self::{failover::failover, migrations::departure::departure, pool::growths};
 
 #[cfg(test)]
 mod namespace_tests;

@@ -111,7 +111,7 @@ impl SimulatedState {
     }
 }
 
-fn suppose(state: &mut State, pool: &Pool, number: u64, engine: Option<EngineId>) -> ContainerId {
+pub(super) fn suppose(state: &mut State, pool: &Pool, number: u64, engine: Option<EngineId>) -> ContainerId {
     let like = likeness(state, pool, engine);
     state.suppose_ready_on(pool, number, engine, like)
 }
@@ -280,7 +280,7 @@ pub fn replacement(state: &State, pool: &Pool) -> Option<PoolStep> {
     let is_unused = |number: &u64| {
         state
             .pool_container(pool, *number)
-            .is_none_or(|one| state.is_idle(one.id))
+            .is_none_or(|one| state.is_idle(one.id) && !state.expects_replica(one.id))
     };
     let has_spare = pool.staying().count() > pool.spec.min as usize + usize::from(pool.successor.is_some());
     if let Some(number) = pool.outdated().find(|number| has_spare && is_unused(number)) {

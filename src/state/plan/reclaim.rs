@@ -27,7 +27,11 @@ pub(super) fn reclaim(state: &State, pool: &Pool) -> Option<PoolStep> {
     for number in pool.staying() {
         // A container that is on its way may take the replica.
         let container = state.pool_container(pool, number).filter(|one| !is_coming(one))?;
-        if idle.len() < TRIED && state.has_tenant(container.id) && state.is_idle(container.id) {
+        if idle.len() < TRIED
+            && state.has_tenant(container.id)
+            && state.is_idle(container.id)
+            && !state.expects_replica(container.id)
+        {
             idle.push((number, container));
         }
     }

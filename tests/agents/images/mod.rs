@@ -282,3 +282,33 @@ async fn a_pool_keeps_a_dead_container_whose_state_directory_was_not_saved() {
     assert_eq!(fs::read_to_string(copy).unwrap(), "only copy\n");
     assert!(stage.ok("events").await.contains(&kept));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn a_pool_starts_a_dead_container_again_for_the_writes_since_its_last_save() {
+    let fixture = Fixture::new().await;
+    let Fixture { stage, label, image } = &fixture;
+    stage
+        .ok(&format!(
+            "pool images --engine local --max 2 --network host --label {label} --allow {image}"
+        ))
+        .await;
+    let script =
+        "cd $QUORATE_STATE_DIR; echo row >> note; echo has $(busybox cat note).; exec busybox sleep 1000";
+    let checkpoint = json!({"directory": true, "every_seconds": 3600});
+    let spec = json!({"name": "notes", "image": image, "command": "sh", "args": ["-c", script], "checkpoint": checkpoint});
+    let (code, said) = fixture.deploy(spec).await;
+    assert_eq!(code, Some(0), "{said}");
+    fixture.prints("notes", "has row.").await;
+    let name = fixture.containers().remove(0);
+
+    docker(&["kill", &name]).unwrap();
+    fixture.prints("notes", "has row row.").await;
+    assert_eq!(fixture.containers(), [&*name]);
+    assert!(stage.running("notes").await.replicas[0].went_back.is_none());
+
+    docker(&["rm", "--force", &name]).unwrap();
+    stage
+        .until("notes", |agent| agent.replicas[0].went_back.is_some())
+        .await;
+}

@@ -7,6 +7,7 @@ pub(super) mod adopt_sightings;
 pub(super) mod discover;
 pub(super) mod images;
 pub(super) mod pool;
+mod pool_member;
 pub(super) mod pool_work;
 pub(super) mod round_trips;
 pub(super) mod scan;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     adopt::Adopter,
     images::ReadBundle,
+    pool_member::{Revival, TrackedContainer},
     pool_work::{Job, Unseal, Work},
 };
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
     command::{Command, ControllerKind, PoolCommand, PoolStep},
     control::StateHandle,
     engine::EngineAccess,
-    model::{Container, ContainerId, Engine, EngineId, EngineState, ObjectKind, Pool, PoolId, Tables},
+    model::{ContainerId, Engine, EngineId, EngineState, ObjectKind, Pool, PoolId, Tables},
     plan::{self, Growth},
     state::{State, is_retired},
     task::run_blocking,
@@ -29,9 +30,6 @@ use crate::{
 
 /// Between two looks, at least.
 const PERIOD: Duration = Duration::from_millis(250);
-
-/// From a container's start until its runner has to have joined.
-const JOINED_WITHIN: Duration = Duration::from_secs(120);
 
 /// Between two calls about one container.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -47,18 +45,6 @@ const NO_ENGINE: &str =
 const NO_OPEN_WORKER: &str = "the workers of the pool's engines are cordoned, drained or not ready: run `quorate container ls` to see why";
 const NO_CONNECTED_ENGINE: &str =
     "none of the pool's engines is connected: run `quorate engine ls` to see why";
-
-/// What is remembered of one container.
-#[derive(Debug, Default)]
-struct TrackedContainer {
-    /// When its engine first said that it runs.
-    started: Option<Instant>,
-    /// When its engine was last asked about it.
-    asked: Option<Instant>,
-    idle_since: Option<Instant>,
-    /// Why its engine did not make it.
-    failure: Option<String>,
-}
 
 /// The controller's in-memory progress for one pool.
 #[derive(Debug)]
@@ -78,6 +64,7 @@ struct PoolPlan {
     pool: Arc<Pool>,
     growth: Option<Growth>,
     replacement: Option<PoolStep>,
+    failover: Option<(EngineId, Duration)>,
     /// The engines that need a container to spread replicas.
     uncovered: Vec<EngineId>,
     /// The containers that are kept for the same purpose.
@@ -121,7 +108,7 @@ pub(in crate::control) async fn run<R: StateHandle>(
                 None if has_engine_again(&state, pool) => Some(PoolStep::Trouble(None)),
                 None => tended.grow(&state, pool, plan.growth, plan.uncovered),
             });
-            own.extend(tended.fail_over(&state, pool));
+            own.extend(tended.fail_over(plan.failover));
             steps.extend(own.into_iter().map(|step| (pool.id, step)));
         }
         drop(state);
@@ -160,6 +147,7 @@ fn decide(state: &Arc<State>) -> Vec<PoolPlan> {
         pool: pool.clone(),
         growth: growths.remove(&pool.id),
         replacement: plan::replacement(state, pool),
+        failover: plan::failover(state, pool),
         uncovered: state.uncovered_engines(pool),
         kept: state.kept_for_spread(pool),
     });
@@ -238,9 +226,9 @@ impl PoolProgress {
     }
 
     /// Moves a project that has waited long enough for the engine with its volumes.
-    fn fail_over(&mut self, state: &State, pool: &Pool) -> Option<PoolStep> {
+    fn fail_over(&mut self, planned: Option<(EngineId, Duration)>) -> Option<PoolStep> {
         let since = self.stranded_since.take().unwrap_or_else(Instant::now);
-        let (engine, delay) = state.failover_of(pool)?;
+        let (engine, delay) = planned?;
         (self.stranded_since.insert(since).elapsed() >= delay).then_some(PoolStep::FailOver(engine))
     }
 
@@ -268,11 +256,15 @@ impl PoolProgress {
                 reason: reason.into(),
             };
             let (mut job, broken) = (None, seen.broken(pool, number, record));
+            let revival = record.and_then(|record| seen.revival(state, pool, member.engine, record));
             match (member.leaving, record) {
                 (true, Some(record)) => {
                     steps.extend((is_empty || !is_retired(record)).then(|| retire(false, "")))
                 }
                 (true, None) => job = Some(Job::Remove(number)).filter(|_| !is_away(state, member.engine)),
+                (false, _) if revival.is_some() => {
+                    job = (revival == Some(Revival::Start)).then_some(Job::Restart(number))
+                }
                 (false, _) if broken.is_some() => {
                     let why = broken.unwrap_or_default();
                     // Those that fail together count once.
@@ -296,7 +288,11 @@ impl PoolProgress {
                     let idle = Duration::from_secs(kept.into()).max(AGAIN);
                     let is_spare = spare > 0 && pool.successor != Some(number);
                     let is_due = seen.idle_since.is_some_and(|since| since.elapsed() >= idle);
-                    if is_spare && is_due && !for_spread.contains(&record.id) {
+                    if is_spare
+                        && is_due
+                        && !for_spread.contains(&record.id)
+                        && !state.expects_replica(record.id)
+                    {
                         spare -= 1;
                         steps.push(retire(true, &format!("`{}` has no agents", record.name)));
                     }
@@ -389,25 +385,6 @@ impl PoolProgress {
             engines,
             reason,
         })
-    }
-}
-
-impl TrackedContainer {
-    /// Why a container that was to stay is of no use.
-    fn broken(&self, pool: &Pool, number: u64, record: Option<&Arc<Container>>) -> Option<String> {
-        let is_late = self
-            .started
-            .is_some_and(|started| started.elapsed() >= JOINED_WITHIN);
-        let why = match record {
-            Some(record) if record.fenced => record.reason.clone(),
-            Some(record) if !record.waits_for_runner() => return None,
-            Some(record) if is_late => {
-                format!("no runner has joined after {JOINED_WITHIN:?}: {}", record.reason)
-            }
-            None if is_late => "not reported by its engine".into(),
-            _ => return self.failure.clone(),
-        };
-        Some(format!("container `{}`: {why}", pool.member_name(number)))
     }
 }
 

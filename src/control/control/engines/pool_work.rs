@@ -35,6 +35,8 @@ impl fmt::Debug for Unseal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::control) enum Job {
     Make(u64),
+    /// Starts a container that has exited.
+    Restart(u64),
     Remove(u64),
     /// Removes what the pool has given up, and a leader that had not heard of it has made all the same.
     Sweep,
@@ -43,7 +45,7 @@ pub(in crate::control) enum Job {
 impl Job {
     fn number(self) -> Option<u64> {
         match self {
-            Self::Make(number) | Self::Remove(number) => Some(number),
+            Self::Make(number) | Self::Restart(number) | Self::Remove(number) => Some(number),
             Self::Sweep => None,
         }
     }
@@ -150,7 +152,7 @@ impl Work {
             };
             match (job, done) {
                 (_, Ok(Some(step))) => steps.push((pool, step)),
-                (Job::Make(number), done) => made(pool, number, done.map(drop)),
+                (Job::Make(number) | Job::Restart(number), done) => made(pool, number, done.map(drop)),
                 (_, Err(why)) => tracing::warn!(%pool, why, "cannot remove a pool container yet"),
                 (_, Ok(None)) => {}
             }
@@ -205,6 +207,7 @@ async fn carry_out(
             }
             engine.start(&name).await.map(|()| None)
         }
+        (Job::Restart(number), _) => engine.start(&pool.member_name(number)).await.map(|()| None),
         (Job::Remove(number), _) => {
             let member = pool.members.get(&number);
             if member.is_some_and(|one| one.has_unsaved) {

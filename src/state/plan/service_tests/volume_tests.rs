@@ -6,6 +6,7 @@ use super::*;
 use crate::{
     command::{NewSave, SaveCommand, Writer},
     model::{Blob, BlobId, Mount, MountKind, ReplicaId, save::SaveLink},
+    plan::failover,
 };
 
 const REPLICA: ReplicaId = ReplicaId {
@@ -32,6 +33,11 @@ fn running(container: Value, files: Value) -> StateFixture {
 
 fn saved(files: Value) -> StateFixture {
     let mut bench = running(mounting("d", false), files);
+    save(&mut bench, false);
+    bench
+}
+
+fn save(bench: &mut StateFixture, is_last: bool) {
     let active = bench.state.active(REPLICA).unwrap();
     let save = NewSave {
         replica: REPLICA,
@@ -42,12 +48,12 @@ fn saved(files: Value) -> StateFixture {
         },
         link: SaveLink {
             save: Blob {
-                id: BlobId([1; 32]),
+                id: BlobId([1 + u8::from(is_last); 32]),
                 bytes: 1,
             },
-            after: None,
+            after: bench.state.checkpoint(REPLICA).map(|latest| latest.version),
             is_full: true,
-            is_last: false,
+            is_last,
         },
         at: bench.state.now(),
         segments: Vec::new(),
@@ -61,18 +67,17 @@ fn saved(files: Value) -> StateFixture {
             .into(),
         )
         .unwrap();
-    bench
 }
 
 /// Makes the replica wait for an engine that is gone. Returns where and when the project would move.
 fn strand(bench: &mut StateFixture) -> Option<(EngineId, Duration)> {
     set_engine(bench, 1, EngineState::Unreachable);
     // Its container may run although the engine's API does not respond.
-    assert_eq!(bench.state.failover_of(&pool(bench, 1)), None);
+    assert_eq!(failover(&bench.state, &pool(bench, 1)), None);
     bench.desire(1, Desired::Stopped).unwrap();
     bench.report(1, 1, AgentState::Stopped).unwrap();
     bench.desire(1, Desired::Running).unwrap();
-    bench.state.failover_of(&pool(bench, 1))
+    failover(&bench.state, &pool(bench, 1))
 }
 
 fn volume(bench: &StateFixture) -> String {
@@ -151,4 +156,43 @@ fn a_new_container_waits_for_the_address_of_its_predecessor() {
         (pool.members[&1].address, bench.state.waits_for_port(&pool, 1))
     });
     assert_eq!(found, [(pool(&bench, 1).members[&1].address, true), (2, false)]);
+}
+
+#[test]
+fn a_project_does_not_move_to_an_engine_that_one_of_its_agents_cannot_use() {
+    for (constraints, moves) in [
+        ("zone=a", false),
+        ("zone!=a", true),
+        ("interpreter/python3", true),
+    ] {
+        let mut bench = saved(json!({"move_after_seconds": 300}));
+        deploy(&mut bench, 2, mounting("d", true)).unwrap();
+        update(&mut bench, 2, |spec| {
+            spec.constraints = constraints.parse().unwrap()
+        });
+        create_pool(&mut bench, 2);
+        assert_eq!(strand(&mut bench).is_some(), moves, "{constraints}");
+    }
+}
+
+#[test]
+fn a_release_command_leaves_unsaved_writes_if_its_service_has_stopped() {
+    let mut bench = saved(json!({}));
+    save(&mut bench, true);
+    assert_eq!(bench.state.open_directory_of(REPLICA), None);
+    let service = bench.state.agent(AgentId(1)).unwrap().spec.clone();
+    bench
+        .deploy(2, |spec| {
+            (spec.name, spec.kind) = (
+                format!("{}-release", service.name).parse().unwrap(),
+                crate::model::AgentKind::Job,
+            );
+            (spec.image, spec.container) = (service.image.clone(), service.container.clone());
+        })
+        .unwrap();
+    create_pool(&mut bench, 2);
+    grow(&mut bench, 2, 1).unwrap();
+    join(&mut bench, 2);
+    assert!(bench.place(2, 2));
+    assert_eq!(bench.state.open_directory_of(REPLICA), Some(ContainerId(2)));
 }

@@ -85,6 +85,23 @@ impl State {
         }
     }
 
+    /// A release command writes to its service's volumes. If that is not running, no save has those writes until its next start.
+    pub(super) fn note_release(&mut self, job: AgentId, container: ContainerId) -> Option<()> {
+        let job = &self.agents.get(&job)?.spec;
+        let service = self.find_agent(job.name.strip_suffix("-release")?)?;
+        let replica = ReplicaId {
+            agent: service.id,
+            ordinal: 1,
+        };
+        if job.is_release_of(&service.spec) && service.spec.keeps_only_volumes() {
+            self.directories
+                .get_mut(&replica)?
+                .open_in
+                .get_or_insert(container);
+        }
+        Some(())
+    }
+
     fn directory_use(&self, replica: ReplicaId) -> DirectoryUse {
         self.directories.get(&replica).copied().unwrap_or_default()
     }

@@ -34,13 +34,21 @@ impl State {
 
     /// The container from which a reboot has removed a replica, until the replica is placed again.
     pub(in crate::state) fn rebooted_container(&self, replica: ReplicaId) -> Option<ContainerId> {
-        self.directories.get(&replica).filter(|used| used.awaits_reboot)?;
+        self.directories
+            .get(&replica)
+            .filter(|used| used.awaits_reboot || self.pool_container_with_files(replica).is_some())?;
         self.open_directory_of(replica)
             .filter(|_| self.is_pending(replica))
     }
 
     /// The container that a replica is waiting for. Whether it fits there is known only once the runner has described its host.
     pub(crate) fn rebooting_container(&self, replica: ReplicaId) -> Option<ContainerId> {
+        self.restarting_container(replica)
+            .or_else(|| self.rejoining_container(replica))
+    }
+
+    fn rejoining_container(&self, replica: ReplicaId) -> Option<ContainerId> {
+        self.directories.get(&replica).filter(|used| used.awaits_reboot)?;
         let container = self.containers.get(&self.rebooted_container(replica)?)?;
         let is_back = container.state == ContainerState::Ready && container.assessment.is_some();
         let is_overdue = self

@@ -40,6 +40,7 @@ impl State {
     pub(in crate::state) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
         self.restore_checkpoint(replica);
         self.set_awaits_reboot(replica, false);
+        self.note_release(replica.agent, container);
         if let Some(kept) = self
             .unsaved
             .get(&replica)

@@ -11,6 +11,7 @@ pub(super) mod locate;
 pub(super) mod observe;
 pub(super) mod pool;
 mod projects;
+mod restarts;
 pub(super) mod spread;
 mod suppose;
 mod volumes;

@@ -91,7 +91,7 @@ impl State {
                 if self.can_move_with_volumes(project) {
                     let wait = self.move_delay(project).map(|delay| {
                         format!(
-                            "let the project move by itself after {} s of an outage or a drain, ",
+                            "let the project move by itself after {} s of an outage or a drain if another engine suits its agents, ",
                             delay.as_secs()
                         )
                     });
@@ -135,15 +135,17 @@ impl State {
                  `quorate pool projects {project} --move-to ENGINE`"
             )));
         }
-        self.least_loaded_engine(pool).map(Ok)
+        self.least_loaded_engines(pool).first().copied().map(Ok)
     }
 
-    pub(super) fn least_loaded_engine(&self, pool: &Pool) -> Option<EngineId> {
-        let load = |engine: &&Arc<Engine>| {
+    /// A pool's usable engines, ordered by the number of containers of all pools.
+    pub(crate) fn least_loaded_engines(&self, pool: &Pool) -> Vec<EngineId> {
+        let mut engines = Vec::from_iter(self.usable_engines(pool).map(|engine| engine.id));
+        engines.sort_by_cached_key(|id| {
             let members = self.pools().flat_map(|pool| pool.members.values());
-            members.filter(|member| member.engine == engine.id).count()
-        };
-        self.usable_engines(pool).min_by_key(load).map(|engine| engine.id)
+            members.filter(|member| member.engine == *id).count()
+        });
+        engines
     }
 
     fn room_for_project(&self) -> Result<(), String> {
@@ -178,7 +180,8 @@ impl State {
 
     /// Moves a pool's project with its saves. Returns `None` if it no longer has to move there.
     pub(super) fn fail_over(&mut self, pool: &mut Pool, to: EngineId) -> Option<()> {
-        self.failover_of(pool).filter(|(engine, _)| *engine == to)?;
+        self.failover_delay(pool)?;
+        self.usable_engines(pool).find(|engine| engine.id == to)?;
         let (project, engine) = (pool.container.as_ref()?.project.clone(), self.engine(to)?.clone());
         self.renew_volumes(&project, to);
         self.set_home(&project, &engine, true);

@@ -60,7 +60,7 @@ impl State {
     }
 
     /// The agents of a project, including stopped ones. It is empty before version 4, and for a project without volumes.
-    fn project_agents(&self, project: &Name) -> Vec<&Agent> {
+    pub(crate) fn project_agents(&self, project: &Name) -> Vec<&Agent> {
         if !self.is_v4()
             || !self
                 .images
@@ -204,9 +204,8 @@ impl State {
         Some(Duration::from_secs(longest?.into()))
     }
 
-    /// If a pool's agent is down because of the engine with its volumes, or that is drained: where its project moves, and after how long.
-    #[doc(hidden)]
-    pub fn failover_of(&self, pool: &Pool) -> Option<(EngineId, Duration)> {
+    /// If a pool's agent is down because of the engine with its volumes, or that is drained: after how long its project moves.
+    pub(crate) fn failover_delay(&self, pool: &Pool) -> Option<Duration> {
         let agent = self.service_of(pool)?;
         let (project, home) = self.home_of(&agent.spec)?;
         let is_down = home.saved.contains(&agent.spec.name)
@@ -214,7 +213,7 @@ impl State {
             && (self.is_pending(first_replica(agent)) || self.is_home_drained(project))
             && self.required_engine(pool, project)?.is_err();
         (is_down && self.can_move_with_volumes(project)).then_some(())?;
-        self.least_loaded_engine(pool).zip(self.move_delay(project))
+        self.move_delay(project)
     }
 
     /// Gives the saved volumes of a project that is about to move to another engine a new incarnation.

@@ -19,7 +19,7 @@ fn changed_at(agent: &Agent) -> Timestamp {
 
 impl State {
     /// The first dependency that an agent must wait for.
-    pub(super) fn unmet_dependency<'a>(&self, agent: &'a Agent) -> Option<&'a Dependency> {
+    pub(in crate::state) fn unmet_dependency<'a>(&self, agent: &'a Agent) -> Option<&'a Dependency> {
         agent
             .spec
             .depends_on

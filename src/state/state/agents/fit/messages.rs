@@ -95,7 +95,7 @@ impl FilterFailure<'_> {
                 "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
             }
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
-            Self::AwaitsReboot => "wait: it moves within half a minute if that machine does not return",
+            Self::AwaitsReboot => "wait: it moves within a few minutes if its container does not return",
             Self::OldRunner | Self::RunnerBefore03 | Self::RunnerBefore04 => {
                 "upgrade the runner in one of them"
             }
