@@ -6,7 +6,9 @@
 //! `include` are left to `docker compose config`.
 
 mod files;
+mod health;
 mod keys;
+mod merge;
 mod mounts;
 mod network;
 mod paths;
@@ -213,7 +215,7 @@ impl ComposeOptions {
             variables
                 .substitute("", &mut document)
                 .map_err(|why| invalid(&path, &why))?;
-            merge("", &mut merged, document);
+            merge::merge(&[], &mut merged, document);
         }
         let (services, definitions) = services(merged, report);
         let mut project = Project {
@@ -318,47 +320,4 @@ fn services(project: Value, report: &mut Report) -> (Vec<(String, Value)>, Value
     });
     keys.finish(PROJECT);
     (services.into_iter().flatten().collect(), definitions)
-}
-
-/// Merges a later file into the earlier ones: maps by key, lists by appending, and commands and single values by replacing.
-fn merge(key: &str, earlier: &mut Value, mut later: Value) {
-    for side in [&mut *earlier, &mut later] {
-        match (key, &*side) {
-            ("environment" | "labels" | "build.args", Value::Array(_)) => {
-                // An invalid list stays, and is reported with its service.
-                if let Ok(pairs) = values::pairs(side.clone()) {
-                    *side = pairs.into();
-                }
-            }
-            ("depends_on" | "networks", Value::Array(_)) => {
-                if let Ok(named) = values::named(side.clone()) {
-                    *side = named.into();
-                }
-            }
-            ("build", Value::String(_)) => *side = json!({"context": side.take()}),
-            ("env_file", Value::String(_)) => *side = json!([side.take()]),
-            _ => {}
-        }
-    }
-    match (earlier, later) {
-        (Value::Object(earlier), Value::Object(later)) => {
-            for (inner, value) in later {
-                match earlier.get_mut(&inner) {
-                    // A variable without a value is inherited. Other empty keys change nothing.
-                    Some(_) if value.is_null() && key != "environment" => {}
-                    Some(existing) if (key, inner.as_str()) == ("build", "args") => {
-                        merge("build.args", existing, value)
-                    }
-                    Some(existing) => merge(&inner, existing, value),
-                    None => drop(earlier.insert(inner, value)),
-                }
-            }
-        }
-        (Value::Array(earlier), Value::Array(later))
-            if !["command", "entrypoint", "test", "args"].contains(&key) =>
-        {
-            earlier.extend(later);
-        }
-        (earlier, later) => *earlier = later,
-    }
 }

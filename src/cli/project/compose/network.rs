@@ -120,7 +120,7 @@ pub(super) fn add_alias(container: &mut ContainerSpec, alias: String) {
 }
 
 /// Reads a map, or a list of `NAME:ADDRESS` or `NAME=ADDRESS`.
-fn extra_hosts(value: Value) -> Result<Vec<String>, String> {
+pub(super) fn extra_hosts(value: Value) -> Result<Vec<String>, String> {
     let entries = match value {
         Value::Object(all) => {
             let mut entries = Vec::new();

@@ -9,9 +9,10 @@ use serde_json::json;
 
 use super::{
     Service, files,
+    health::health,
     keys::{Keys, Report},
     policy::Cluster,
-    service::{Build, Request, health},
+    service::{Build, Request},
 };
 use crate::{
     model::{AgentSpec, BundleId, ContainerSpec, Mount, MountKind, Name},

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{
+    health::{health, seconds},
     keys::{
         Keys, SERVICE,
         Severity::{Invalid, Unsupported, Warning},
@@ -17,7 +18,7 @@ use super::{
     mounts, network,
     paths::Copied,
     relations, secrets,
-    values::{boolean, count, cpus, duration, list, pairs, texts, words},
+    values::{boolean, count, cpus, list, pairs, texts, words},
 };
 use crate::{
     model::{ContainerSpec, MAX_REPLICAS, Name, Readiness, UPLOAD_REGISTRY},
@@ -35,9 +36,6 @@ use crate::{
 
 /// The label that holds the name of an agent's project.
 pub(crate) const PROJECT_LABEL: &str = "compose.project";
-
-/// Docker's default for both the interval and the timeout of a health check.
-const CHECK_SECONDS: u64 = 30;
 
 /// The context that all services of a project share.
 pub(super) struct Project<'a> {
@@ -157,7 +155,7 @@ pub(super) fn translate(
         "health": health(&mut keys),
         "restart": restart(&mut keys),
         "stop_signal": keys.text("stop_signal"),
-        "stop_grace_seconds": keys.parse("stop_grace_period", duration),
+        "stop_grace_seconds": seconds(&mut keys, "stop_grace_period"),
         "ports": network::ports(&mut keys, &mut container.publish),
         "update": update(&mut keys),
     });
@@ -317,50 +315,6 @@ fn resources(keys: &mut Keys<'_>) -> Value {
     json!({"cpu_millis": cpu, "memory_bytes": memory})
 }
 
-pub(super) fn health(keys: &mut Keys<'_>) -> Option<Value> {
-    let is_disabled = keys.parse("healthcheck.disable", boolean) == Some(true);
-    let command = keys.read("healthcheck.test", check_command);
-    // In Docker, 0 selects the default.
-    let mut positive =
-        |key, parse: fn(&str) -> Result<u64, String>| keys.parse(key, parse).filter(|number| *number > 0);
-    let interval = positive("healthcheck.interval", duration);
-    let timeout = positive("healthcheck.timeout", duration);
-    let retries = positive("healthcheck.retries", count);
-    let grace = positive("healthcheck.start_period", duration);
-    if is_disabled {
-        return None;
-    }
-    if command.is_none() && interval.or(timeout).or(retries).or(grace).is_some() {
-        keys.note(
-            Warning,
-            "healthcheck",
-            "the image's HEALTHCHECK is not used; set `test`",
-        );
-    }
-    Some(json!({
-        "kind": "exec",
-        "command": command.flatten()?,
-        "interval_seconds": interval.unwrap_or(CHECK_SECONDS),
-        "timeout_seconds": timeout.unwrap_or(CHECK_SECONDS),
-        "failures": retries,
-        "grace_seconds": grace,
-    }))
-}
-
-/// The program and arguments of `healthcheck.test`, or `None` for `NONE`.
-fn check_command(test: Value) -> Result<Option<Vec<String>>, String> {
-    let shell = |script: String| Ok(Some(vec!["/bin/sh".into(), "-c".into(), script]));
-    if !test.is_array() {
-        return shell(scalar(&test)?);
-    }
-    match words(test)?.split_first() {
-        Some((kind, _)) if kind == "NONE" => Ok(None),
-        Some((kind, rest @ [_, ..])) if kind == "CMD" => Ok(Some(rest.to_vec())),
-        Some((kind, rest @ [_, ..])) if kind == "CMD-SHELL" => shell(rest.join(" ")),
-        _ => Err("write a command line, [CMD, PROGRAM, ...], [CMD-SHELL, SCRIPT] or [NONE]".into()),
-    }
-}
-
 fn restart(keys: &mut Keys<'_>) -> &'static str {
     let has_attempts = keys
         .peek("restart")
@@ -404,7 +358,7 @@ fn update(keys: &mut Keys<'_>) -> Option<Value> {
     // 0 means all at once.
     let parallel = keys.parse("deploy.update_config.parallelism", count);
     let parallel = parallel.map(|count| if count == 0 { MAX_REPLICAS.into() } else { count });
-    let settle = keys.parse("deploy.update_config.monitor", duration);
+    let settle = seconds(keys, "deploy.update_config.monitor");
     (on_failure.is_some() || parallel.or(settle).is_some())
         .then(|| json!({"max_parallel": parallel, "settle_seconds": settle, "on_failure": on_failure}))
 }

@@ -204,6 +204,17 @@ fn every_key_that_is_not_honoured_is_named() {
 }
 
 #[test]
+fn values_over_the_limits_of_a_spec_are_fitted() {
+    let spec = service(
+        "stop_grace_period: 2h, healthcheck: {test: a, interval: 5s, retries: 120, start_period: 90m}",
+    )
+    .unwrap();
+    let found = ["failures", "interval_seconds", "grace_seconds"].map(|field| &spec["health"][field]);
+    assert_eq!(json!(found), json!([100, 6, 3600]));
+    assert_eq!(spec["stop_grace_seconds"], 3600);
+}
+
+#[test]
 fn a_later_file_overrides_an_earlier_one() {
     let merged = project(&[
         "services: {web: {image: app, command: [a, b], environment: [A=1, B=1], expose: [80]}}",
