@@ -62,6 +62,8 @@ pub(super) struct Local {
     pub settings: ArcSwap<SettingsReport>,
     /// Why this manager cannot adopt containers although its settings enable that.
     pub adoption_problem: watch::Sender<Option<String>>,
+    /// The architecture of the binary that it installs in containers.
+    pub runner_architecture: watch::Sender<Option<&'static str>>,
     peers: Peers,
 }
 
@@ -76,6 +78,7 @@ impl Local {
             engines: Arc::default(),
             settings: ArcSwap::default(),
             adoption_problem: watch::Sender::default(),
+            runner_architecture: watch::Sender::default(),
             peers: peers.clone(),
         });
         peers.answer(ConnectionKind::FORWARD, &local, |local, _, ask: SamplesRequest| async move {
@@ -126,6 +129,10 @@ impl PeerQueries for Local {
             engines: engines.map(|(id, took)| (id, RoundTrip::from(took))).collect(),
             sessions: self.roster.open(),
         }
+    }
+
+    fn runner_architecture(&self) -> Option<&'static str> {
+        *self.runner_architecture.borrow()
     }
 
     fn adoption_problem(&self) -> Option<String> {

@@ -36,8 +36,11 @@ impl Base {
             {
                 tracing::warn!("adoption is not available: {problem}");
             }
-            let program = opened.ok().flatten()?;
-            Some(Arc::new(adopter(config, program, &consensus, &keyring)))
+            let program = opened.ok().flatten();
+            local
+                .runner_architecture
+                .send_replace(program.as_ref().map(Program::machine));
+            Some(Arc::new(adopter(config, program?, &consensus, &keyring)))
         };
         let mut config = settings.borrow_and_update().adoption.clone();
         let (sender, current) = watch::channel(build(&config));

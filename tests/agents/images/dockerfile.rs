@@ -1,6 +1,9 @@
 //! `quorate deploy` with a Dockerfile, from `docker build` to a URL.
 
-use std::fs;
+use std::{
+    env, fs,
+    os::unix::fs::{PermissionsExt, symlink},
+};
 
 use quorate::{
     dev::docker::docker,
@@ -138,4 +141,70 @@ COPY page .
     stage.ok("agent rollback site --to 1 --wait").await;
     fixture.serves(&token, "first").await;
     assert!(tags("upload.invalid/image").contains(&first));
+}
+
+/// The real `docker`, made to behave like a snap on an s390x machine: it cannot write to hidden directories, and its images are marked
+/// as s390x unless the build has `--platform`.
+const FOREIGN_SNAP: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+unset DOCKER_DEFAULT_PLATFORM
+mkdir -p ~/snap/docker/common
+case "$* $(readlink /proc/$$/fd/1)" in
+    version*) echo s390x ;;
+    */.cache/*) echo permission denied >&2; exit 1 ;;
+    build*--platform*) : > ~/edit; docker "$@" ;;
+    build*) echo 's/"architecture":"a..64"/"architecture":"s390x"/' > ~/edit; docker "$@" ;;
+    save*) docker "$@" | LC_ALL=C sed -f ~/edit ;;
+esac
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn an_image_is_built_for_the_clusters_architecture() {
+    let fixture = Fixture::new().await;
+    let Fixture { stage, label, .. } = &fixture;
+    let (home, project) = (stage.cluster.dir.path(), stage.cluster.bundle().join("site"));
+    fs::create_dir(home.join("bin")).unwrap();
+    fs::write(home.join("bin/snap"), FOREIGN_SNAP).unwrap();
+    fs::set_permissions(home.join("bin/snap"), fs::Permissions::from_mode(0o755)).unwrap();
+    symlink("snap", home.join("bin/docker")).unwrap();
+    fs::create_dir(&project).unwrap();
+    fs::copy("/bin/busybox", project.join("busybox")).unwrap();
+    let policy = format!("--engine local --max 3 --network host --label {label} --uploads as-image-user");
+    stage.ok(&format!("pool images {policy}")).await;
+    let program = r#"CMD ["/busybox", "sleep", "999"]"#;
+    fs::write(
+        project.join("Dockerfile"),
+        format!("FROM scratch\nLABEL {label}\nCOPY busybox /\n{program}\n"),
+    )
+    .unwrap();
+    let deploy = async |platform: &str| {
+        let mut command = stage.command("deploy site");
+        command.env(
+            "PATH",
+            format!("{}/bin:{}", home.display(), env::var("PATH").unwrap()),
+        );
+        command
+            .env("HOME", home)
+            .env("XDG_CACHE_HOME", home.join(".cache"));
+        let output = command
+            .env("DOCKER_DEFAULT_PLATFORM", platform)
+            .output()
+            .await
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+
+    let (succeeded, said) = deploy("linux/s390x").await;
+    assert!(
+        !succeeded && said.contains("built for s390x") && said.contains("DOCKER_DEFAULT_PLATFORM"),
+        "{said}"
+    );
+    assert!(stage.client.agent("site").await.is_err());
+    let (succeeded, said) = deploy("").await;
+    assert!(succeeded, "{said}");
+    stage.running("site").await;
 }

@@ -26,6 +26,11 @@ pub trait PeerQueries: Send + Sync {
     fn settings_reports(&self) -> BoxFuture<'_, BTreeMap<ManagerId, SettingsReport>> {
         Box::pin(async { BTreeMap::new() })
     }
+    /// The architecture of the binary that this manager installs in containers.
+    #[doc(hidden)]
+    fn runner_architecture(&self) -> Option<&'static str> {
+        None
+    }
     /// Why this manager cannot adopt containers although its settings enable that.
     fn adoption_problem(&self) -> Option<String> {
         None

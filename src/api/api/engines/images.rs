@@ -32,6 +32,7 @@ fn policy_view(state: &state::State) -> ImagePolicyView {
     ImagePolicyView {
         version: settings.version,
         policy: settings.policy.as_deref().cloned(),
+        architecture: None,
     }
 }
 
@@ -50,6 +51,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;
     let mut policy = policy_view(&view.state);
+    policy.architecture = app.peer_queries().runner_architecture().map(str::to_owned);
     if let Some(policy) = policy.policy.as_mut().filter(|_| !view.scope.is_cluster()) {
         policy.registry_secret = None;
         policy.registry_logins.clear();

@@ -70,11 +70,13 @@ impl Plan {
         if self.root.join("Procfile").is_file() {
             eprintln!("the Dockerfile is built, so the Procfile is not read; pass --no-dockerfile to use it");
         }
-        if !is_dry_run {
-            check_policy(client).await?;
-        }
+        // A dry run needs no cluster.
+        let architecture = match is_dry_run {
+            true => None,
+            false => check_policy(client).await?,
+        };
         let scratch = Scratch::new()?;
-        let image = Arc::new(build::run(&self.recipe, &self.root, &scratch).await?);
+        let image = Arc::new(build::run(&self.recipe, &self.root, architecture.as_deref(), &scratch).await?);
         let config = ImageConfig::of(&image)?;
         for draft in &mut self.drafts {
             config.complete(draft)?;
@@ -134,14 +136,14 @@ impl Plan {
     }
 }
 
-/// The managers check this too, but only after the build and the upload.
-async fn check_policy(client: &Client) -> Result<(), CliError> {
-    let policy = match client.image_policy().await {
-        Err(error) if error.status() == Some(404) => None,
-        found => found?.policy,
+/// Checks that uploads are allowed, which the managers do only after the build and the upload. Returns the architecture to build for.
+async fn check_policy(client: &Client) -> Result<Option<String>, CliError> {
+    let (policy, architecture) = match client.image_policy().await {
+        Err(error) if error.status() == Some(404) => (None, None),
+        found => found.map(|view| (view.policy, view.architecture))?,
     };
     if policy.is_some_and(|policy| !policy.uploads.is_none()) {
-        return Ok(());
+        return Ok(architecture);
     }
     Err(CliError::local(
         "the project is built from its Dockerfile, but the cluster does not allow uploaded images",

@@ -74,6 +74,7 @@ fn a_flag_replaces_only_the_file_of_the_setting() {
     let expected = Recipe {
         file: "b".into(),
         target: Some("prod".into()),
+        platform: None,
         args: [("A".into(), "1".into())].into(),
     };
     assert_eq!(found.unwrap().unwrap().recipe, expected);

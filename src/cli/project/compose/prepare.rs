@@ -50,7 +50,7 @@ pub(super) async fn prepare(
         {
             images.push((
                 build.clone(),
-                BuiltImage::build(&build.recipe, &build.context).await?,
+                BuiltImage::build(&build.recipe, &build.context, cluster.architecture.as_deref()).await?,
             ));
         }
     }

@@ -184,6 +184,7 @@ fn build(project: &Project<'_>, keys: &mut Keys<'_>) -> Option<Build> {
     let mut recipe = Recipe::default();
     recipe.file = keys.text("build.dockerfile").map_or(recipe.file, PathBuf::from);
     recipe.target = keys.text("build.target");
+    recipe.platform = keys.text("platform").filter(|platform| !platform.is_empty());
     for (name, value) in keys.read("build.args", pairs).unwrap_or_default() {
         let value = scalar(&value)
             .ok()

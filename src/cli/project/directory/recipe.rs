@@ -24,6 +24,9 @@ pub(crate) enum Setting {
 pub(crate) struct Recipe {
     pub file: PathBuf,
     pub target: Option<String>,
+    /// A Compose service's `platform`.
+    #[serde(skip)]
+    pub platform: Option<String>,
     pub args: BTreeMap<String, String>,
 }
 
@@ -32,6 +35,7 @@ impl Default for Recipe {
         Self {
             file: DOCKERFILE.into(),
             target: None,
+            platform: None,
             args: BTreeMap::new(),
         }
     }

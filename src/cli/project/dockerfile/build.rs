@@ -1,6 +1,7 @@
 //! Runs the user's `docker build` and `docker save`. Their output goes to standard error.
 
 use std::{
+    env,
     fs::{self, File},
     io,
     os::fd::AsRawFd,
@@ -10,6 +11,7 @@ use std::{
 
 use tokio::process::Command;
 
+use super::platform;
 use crate::{
     archive::SavedImage,
     model::{sha256_of, text::escaped},
@@ -31,13 +33,9 @@ impl Scratch {
         Ok(scratch)
     }
 
-    fn fresh_path(&self) -> PathBuf {
-        self.dir.join(format!("{:016x}.tmp", rand::random::<u64>()))
-    }
-
     /// A file without a name, which disappears however this process exits, and a path that opens it until then.
     pub(crate) fn file(&self) -> Result<(File, PathBuf), CliError> {
-        let path = self.fresh_path();
+        let path = fresh_path(&self.dir);
         let created = File::create_new(&path).and_then(|file| fs::remove_file(&path).map(|()| file));
         let file = created.map_err(|error| self.unwritable(&error))?;
         let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
@@ -52,10 +50,34 @@ impl Scratch {
     }
 }
 
-/// Builds the image without a tag, so that none of the user's tags moves.
-pub(crate) async fn run(recipe: &Recipe, root: &Path, scratch: &Scratch) -> Result<SavedImage, CliError> {
+/// A new path at which `docker` can create a file. A snap has its own `/tmp`, and no access to hidden directories such as `~/.cache`:
+/// <https://snapcraft.io/docs/home-interface>.
+fn id_file(scratch: &Scratch) -> PathBuf {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let docker = env::split_paths(&path).find_map(|dir| dir.join("docker").canonicalize().ok());
+    // The commands of a snap are links to `snap`, which creates this directory.
+    match env::var_os("HOME")
+        .map(PathBuf::from)
+        .filter(|_| docker.is_some_and(|program| program.ends_with("snap")))
+    {
+        Some(home) => fresh_path(&home.join("snap/docker/common")),
+        None => fresh_path(&scratch.dir),
+    }
+}
+
+fn fresh_path(dir: &Path) -> PathBuf {
+    dir.join(format!("{:016x}.tmp", rand::random::<u64>()))
+}
+
+/// Builds the image for the cluster's `architecture`. It gets no tag, so that none of the user's tags moves.
+pub(crate) async fn run(
+    recipe: &Recipe,
+    root: &Path,
+    architecture: Option<&str>,
+    scratch: &Scratch,
+) -> Result<SavedImage, CliError> {
     eprintln!("building {}", escaped(&recipe.file.to_string_lossy()));
-    let (id_file, mut build) = (scratch.fresh_path(), Command::new("docker"));
+    let (id_file, mut build) = (id_file(scratch), Command::new("docker"));
     build.args(["build", "--force-rm", "--iidfile"]).arg(&id_file);
     build.arg("--file").arg(root.join(&recipe.file));
     build.args(recipe.target.iter().map(|target| format!("--target={target}")));
@@ -65,13 +87,16 @@ pub(crate) async fn run(recipe: &Recipe, root: &Path, scratch: &Scratch) -> Resu
             .iter()
             .map(|(name, value)| format!("--build-arg={name}={value}")),
     );
+    let mut next = "fix the error above and run the command again; nothing was changed".to_owned();
+    if let Some(platform) = platform::choose(recipe.platform.as_deref(), architecture).await {
+        build.arg(format!("--platform={platform}"));
+        next = format!(
+            "{next}. After an `exec format error`, install QEMU so that Docker can build for {}",
+            escaped(&platform)
+        );
+    }
     build.arg(root).stdout(io::stderr());
-    let built = finish(
-        build,
-        "build",
-        "fix the error above and run the command again; nothing was changed",
-    )
-    .await;
+    let built = finish(build, "build", &next).await;
     let id = fs::read_to_string(&id_file).unwrap_or_default();
     // A failed build writes no file.
     let _ = fs::remove_file(&id_file);
@@ -81,14 +106,28 @@ pub(crate) async fn run(recipe: &Recipe, root: &Path, scratch: &Scratch) -> Resu
         return Err(CliError::local("`docker build` reported no image", next));
     }
 
-    let ((file, _), mut save) = (scratch.file()?, Command::new("docker"));
-    let out = file.try_clone().map_err(|error| scratch.unwritable(&error))?;
-    save.args(["save", id.trim()]).stdout(out);
-    let next = format!(
-        "fix the error above and deploy again; {} needs room for the image",
-        scratch.dir.display()
+    let image = save(id.trim(), scratch).await?;
+    platform::check(&image, architecture)?;
+    Ok(image)
+}
+
+async fn save(id: &str, scratch: &Scratch) -> Result<SavedImage, CliError> {
+    let ((mut file, _), mut docker) = (scratch.file()?, Command::new("docker"));
+    // A snap cannot write to the file, even through an inherited descriptor.
+    let (mut archive, output) = io::pipe().map_err(|error| scratch.unwritable(&error))?;
+    docker.args(["save", id]).stdout(output);
+    let scratch = scratch.clone();
+    let copy = blocking(move || match io::copy(&mut archive, &mut file) {
+        Ok(_) => Ok(file),
+        Err(error) => Err(scratch.unwritable(&error)),
+    });
+    let (copied, saved) = tokio::join!(
+        copy,
+        finish(docker, "save", "fix the error above and deploy again")
     );
-    finish(save, "save", &next).await?;
+    // A failed copy closes the pipe and so fails `docker` too. Its error is the cause.
+    let file = copied?;
+    saved?;
     blocking(move || SavedImage::open(file).map_err(|error| damaged(&error))).await
 }
 

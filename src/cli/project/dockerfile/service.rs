@@ -22,9 +22,13 @@ pub(crate) struct BuiltImage {
 }
 
 impl BuiltImage {
-    pub async fn build(recipe: &Recipe, context: &Path) -> Result<Self, CliError> {
+    pub async fn build(
+        recipe: &Recipe,
+        context: &Path,
+        architecture: Option<&str>,
+    ) -> Result<Self, CliError> {
         let scratch = Scratch::new()?;
-        let image = Arc::new(build::run(recipe, context, &scratch).await?);
+        let image = Arc::new(build::run(recipe, context, architecture, &scratch).await?);
         let config = ImageConfig::of(&image)?;
         Ok(Self {
             image,

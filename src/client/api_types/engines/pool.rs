@@ -57,6 +57,10 @@ pub struct ImagePolicyView {
     pub version: Revision,
     /// The policy. It is null until an admin sets one, and no image is allowed until then.
     pub policy: Option<ImagePolicy>,
+    /// The architecture that images must have, such as `amd64`: that of the binary which the managers install in containers. Absent
+    /// while adoption is disabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }
 
 /// The projects that have containers or volumes on an engine.

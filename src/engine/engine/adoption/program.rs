@@ -62,8 +62,9 @@ impl Program {
         &self.path
     }
 
-    /// What it runs on, as engines call it.
-    pub(super) fn machine(&self) -> &'static str {
+    /// Its architecture, by Docker's name for it.
+    #[doc(hidden)]
+    pub fn machine(&self) -> &'static str {
         self.machine
     }
 }

@@ -121,9 +121,12 @@ impl ComposeArgs {
 }
 
 async fn read_cluster(client: &Client, services: &Services, is_v3: bool) -> Result<Cluster, ClientError> {
-    let policy = match is_v3 {
-        true => client.image_policy().await?.policy,
-        false => None,
+    let (policy, architecture) = match is_v3 {
+        true => client
+            .image_policy()
+            .await
+            .map(|view| (view.policy, view.architecture))?,
+        false => (None, None),
     };
     let mut agents = BTreeMap::new();
     for name in services.names() {
@@ -135,6 +138,7 @@ async fn read_cluster(client: &Client, services: &Services, is_v3: bool) -> Resu
     Ok(Cluster {
         is_v3,
         policy,
+        architecture,
         agents,
     })
 }

@@ -27,6 +27,8 @@ use crate::{
 pub(crate) struct Cluster {
     pub is_v3: bool,
     pub policy: Option<ImagePolicy>,
+    /// The architecture that images must have, if the cluster reports it.
+    pub architecture: Option<String>,
     /// The specs of the services' agents that exist.
     pub agents: BTreeMap<Name, Arc<AgentSpec>>,
 }
