@@ -160,12 +160,24 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
     served
 }
 
+/// Lets the runners keep their identities when the cluster is started again days later.
+async fn readmit_by_key(dir: &DataDir) -> io::Result<()> {
+    let client = ready::client(dir, dir.endpoints(), Duration::from_secs(5))?;
+    if client.settings().await.is_ok_and(|stored| stored.version == 0) {
+        let change = (crate::model::READMIT_SETTING.to_owned(), Some("auto".to_owned()));
+        // This fails before cluster version 4. The runners then join again with their token.
+        let _ = client.change_settings([change].into()).await;
+    }
+    Ok(())
+}
+
 async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     ready::wait(dir).await?;
     let urls = dir.endpoints();
     ready::add_local_engine(dir).await?;
     pool::allow_images(dir).await?;
     gateway::open(dir).await?;
+    readmit_by_key(dir).await?;
     if with_pool {
         pool::create(dir).await?;
     }

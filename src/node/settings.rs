@@ -10,7 +10,7 @@ use super::peer_queries::Local;
 use crate::{
     config::{LocalLayers, ManagerConfig},
     consensus::Consensus,
-    model::{ObjectKind, Revision, SettingsReport, Tables, error_chain},
+    model::{ObjectKind, READMIT_SETTING, Revision, SettingsReport, Tables, error_chain},
     security::Keyring,
     state::State,
     task::spawn_boxed,
@@ -62,8 +62,9 @@ impl SettingsFollower {
         let state = Arc::clone(&self.consensus.objects());
         let version = state.settings().version;
         let Some(layers) = &self.layers else {
+            let keys = state.settings().values.keys();
             self.report(SettingsReport {
-                overridden: state.settings().values.keys().cloned().collect(),
+                overridden: keys.filter(|key| *key != READMIT_SETTING).cloned().collect(),
                 ..SettingsReport::default()
             });
             return Some(version);

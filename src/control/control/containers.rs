@@ -20,7 +20,14 @@ const BATCH: usize = 1_000;
 /// Between two looks, at least.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a new leader waits for stopped runners, which could not return while the managers were off.
+const RETURN_WITHIN: Duration = Duration::from_secs(3600);
+
 pub(super) async fn run<R: StateHandle>(replica: R, after: Duration) {
+    let expects_runners = replica.state().readmits_by_key();
+    if expects_runners {
+        sleep(RETURN_WITHIN).await;
+    }
     loop {
         let now = SystemTime::now().into();
         let (due, next) = look(&replica.state(), now, after);
@@ -62,7 +69,11 @@ async fn propose<R: StateHandle>(replica: &R, ids: Vec<ContainerId>, after: Dura
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::fixture::SingleNode;
+    use crate::{
+        command::{ClusterCommand, Precondition},
+        control::fixture::SingleNode,
+        model::{READMIT_SETTING, SettingChange},
+    };
 
     fn leave(alone: &SingleNode, id: ContainerId) {
         alone.ready(id, 1);
@@ -84,6 +95,29 @@ mod tests {
         // Whoever was not due by log time was forgotten up to a day late.
         assert_eq!(looked(since(2) + 50), (due(&[1, 2]), Duration::ZERO));
         assert_eq!(looked(since(3) + 50), (due(&[1, 2, 3]), Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_gives_stopped_runners_time_to_return() {
+        let alone = SingleNode::new();
+        let change = ClusterCommand::ChangeSettings {
+            changes: [(
+                READMIT_SETTING.parse().unwrap(),
+                SettingChange::Plain("auto".into()),
+            )]
+            .into(),
+            condition: Precondition::Any,
+        };
+        for command in [ClusterCommand::Finalize { version: 4 }, change] {
+            alone.apply(Command::Cluster(command)).result.unwrap();
+        }
+        leave(&alone, ContainerId(1));
+        let loops = tokio::spawn(run(alone.clone(), Duration::from_millis(1)));
+        sleep(RETURN_WITHIN / 2).await;
+        assert!(alone.state().container(ContainerId(1)).is_some());
+        sleep(RETURN_WITHIN).await;
+        assert!(alone.state().container(ContainerId(1)).is_none());
+        loops.abort();
     }
 
     #[tokio::test]

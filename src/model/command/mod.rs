@@ -182,6 +182,13 @@ impl Command {
                 | CheckpointCommand::StageArchive { .. }
                 | CheckpointCommand::PutArchive { .. },
             ) => 4,
+            Self::Cluster(ClusterCommand::ChangeSettings { changes, .. })
+                if changes
+                    .keys()
+                    .any(|key| key.as_str() == crate::model::READMIT_SETTING) =>
+            {
+                4
+            }
             Self::Cluster(
                 ClusterCommand::ChangeSettings { .. } | ClusterCommand::ResealSystemSecret { .. },
             ) => 3,

@@ -67,7 +67,7 @@ pub(super) enum SessionError {
     OtherCa(#[source] io::Error),
     #[error(
         "the manager does not accept this runner's certificate; if the cluster was restored from a backup that is older than this \
-         runner, create a token with `quorate cluster join-token create`, and restart the runner with it"
+         runner, or its container was removed, create a token with `quorate cluster join-token create`, and restart the runner with it"
     )]
     Unknown(#[source] io::Error),
     #[error("the manager did not {what} within {after:?}")]

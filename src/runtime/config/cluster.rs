@@ -8,6 +8,7 @@ use super::{
     ConfigError, ManagerConfig, Origin, Problem,
     layers::{LocalLayers, has_key},
 };
+use crate::model::READMIT_SETTING;
 
 /// The sections that all managers should agree on.
 const SECTIONS: [&str; 5] = ["acme", "adoption", "backups", "gateway", "telemetry"];
@@ -37,7 +38,14 @@ fn is_storable(key: &str) -> bool {
 
 #[doc(hidden)]
 pub fn is_known_setting(key: &str) -> bool {
-    is_storable(key) && has_key::<ManagerConfig>(key)
+    key == READMIT_SETTING || (is_storable(key) && has_key::<ManagerConfig>(key))
+}
+
+/// The settings that are a layer of the managers' configuration.
+fn layer_of(settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut layer = settings.clone();
+    layer.remove(READMIT_SETTING);
+    layer
 }
 
 #[doc(hidden)]
@@ -49,9 +57,14 @@ pub fn is_secret_setting(key: &str) -> bool {
 #[doc(hidden)]
 pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     let problem = |(key, value): (&String, &String)| {
-        let reason = if !SECTIONS.contains(&section(key)) {
+        let reason = if key == READMIT_SETTING {
+            if matches!(value.as_str(), "auto" | "manual") {
+                return None;
+            }
+            "must be `auto` or `manual`".to_owned()
+        } else if !SECTIONS.contains(&section(key)) {
             format!(
-                "is not a cluster setting; the cluster stores the sections {}",
+                "is not a cluster setting; the cluster stores the sections {}, and `{READMIT_SETTING}`",
                 SECTIONS.join(", ")
             )
         } else if !is_storable(key) {
@@ -72,7 +85,7 @@ pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), Conf
         return Err(ConfigError::Problems(problems));
     }
     // These are not the file of any manager, so its host name must not make them invalid.
-    match LocalLayers::default().over::<ManagerConfig>(settings, &origin()) {
+    match LocalLayers::default().over::<ManagerConfig>(&layer_of(settings), &origin()) {
         Err(ConfigError::Problems(mut problems)) => {
             problems.retain(|problem| SECTIONS.contains(&section(&problem.key)) || problem.origin.is_some());
             problems.iter_mut().for_each(|problem| problem.origin = None);
@@ -103,6 +116,7 @@ pub struct Effective {
 impl LocalLayers {
     /// Puts `stored` below these layers. `own` is their result without it.
     pub fn effective(&self, own: &ManagerConfig, stored: &BTreeMap<String, String>) -> Effective {
+        let stored = layer_of(stored);
         let mut usable = stored.clone();
         let mut conflict = None;
         let config = loop {
@@ -122,7 +136,7 @@ impl LocalLayers {
         };
         Effective {
             config,
-            overridden: self.overriding::<ManagerConfig>(stored),
+            overridden: self.overriding::<ManagerConfig>(&stored),
             conflict,
         }
     }
@@ -157,6 +171,7 @@ mod tests {
                 ("gateway.max_rate", "5"),
                 ("gateway.domain", "a.example"),
                 ("gateway.max_per_client", "7"),
+                ("runners.readmit", "auto"),
             ],
         );
         let gateway = &found.config.gateway;
@@ -196,6 +211,7 @@ mod tests {
             ("gateway.max_rate", "0", "at least 1"),
             ("gateway.domain", long.as_str(), "limited to"),
             ("adoption.binary", "/bin/sh", "own configuration"),
+            ("runners.readmit", "yes", "`auto` or `manual`"),
             ("data_dir", "/tmp", "not a cluster setting"),
         ] {
             let error = validate_settings(&stored(&[(key, value)])).unwrap_err();

@@ -272,9 +272,9 @@ async fn runner(
             open::serve(core, stream, address, identity, allowance, id, *hello).await;
         }
         ConnectionPurpose::Streams(claim) => streams::serve(core, stream, address, claim).await,
-        ConnectionPurpose::Again(id, csr) => {
-            let answer = readmit::answer(core, address.ip(), &identity, id, &csr);
-            if let Some(answer) = core.shutdown.run_until_cancelled(answer).await {
+        ConnectionPurpose::Again(id, request) => {
+            let answer = readmit::answer(core, address.ip(), &identity, id, &request);
+            if let Some(Some(answer)) = core.shutdown.run_until_cancelled(answer).await {
                 farewell(stream, &answer).await;
             }
         }

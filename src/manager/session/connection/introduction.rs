@@ -8,7 +8,7 @@ use crate::{
         session::{FromRunner, Hello, spoken},
     },
     security::{PeerIdentity, PeerRole},
-    session::{Refusal, streams},
+    session::{Refusal, access::readmit, streams},
     wire::{self, WireError},
 };
 
@@ -62,8 +62,8 @@ fn no_common_version(theirs: Versions, mismatch: Mismatch) -> Refusal {
 pub(in crate::session) enum ConnectionPurpose {
     Session(ContainerId, Box<(u16, Hello)>),
     Streams(streams::Claim),
-    /// The runner requests a new certificate, with this signing request.
-    Again(ContainerId, String),
+    /// The runner requests a new certificate.
+    Again(ContainerId, readmit::Request),
 }
 
 impl ConnectionPurpose {
@@ -101,7 +101,14 @@ pub(super) fn introduced(frame: FromRunner, identity: &PeerIdentity) -> Result<C
         })
     };
     match frame {
-        FromRunner::Renew { csr } => Ok(ConnectionPurpose::Again(id, csr)),
+        FromRunner::Renew { csr } => Ok(ConnectionPurpose::Again(
+            id,
+            readmit::Request { csr, start: None },
+        )),
+        FromRunner::Enroll { csr, hello, .. } => {
+            let start = Some((hello.boot, hello.start));
+            Ok(ConnectionPurpose::Again(id, readmit::Request { csr, start }))
+        }
         _ if identity.not_after <= SystemTime::now() => Err(Refusal::for_now(
             "the runner's certificate has expired: the runner must renew it first",
         )),

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use super::*;
+use crate::model::{READMIT_SETTING, SettingChange};
 
 /// The runner's key with a certificate that ended days ago.
 fn ended(bench: &Bench, runner: &Runner) -> Leaf {
@@ -116,5 +117,103 @@ async fn a_forged_certificate_of_a_runner_opens_nothing() {
     assert!(!matches!(answer, Ok(Some(_))), "{answer:?}");
     session.send(FromRunner::Heartbeat { seq: 1, applied: 0 }).await;
     assert_eq!(session.read().await, FromManager::HeartbeatAck { seq: 1 });
+    bench.stop().await;
+}
+
+async fn readmit_by_key(bench: &Bench) {
+    let finalize = ClusterCommand::Finalize {
+        version: Versions::of_managers().highest(),
+    };
+    bench.propose(Command::Cluster(finalize)).await.result.unwrap();
+    let change = Command::Cluster(ClusterCommand::ChangeSettings {
+        changes: [(
+            READMIT_SETTING.parse().unwrap(),
+            SettingChange::Plain("auto".into()),
+        )]
+        .into(),
+        condition: Precondition::Any,
+    });
+    assert_eq!(change.since(), 4);
+    bench.propose(change).await.result.unwrap();
+}
+
+/// Whether a runner with an expired certificate gets a new one without an operator.
+async fn returns(bench: &Bench, runner: &Runner, hello: Hello) -> bool {
+    let leaf = ended(bench, runner);
+    let frame = FromRunner::Enroll {
+        protocol: PROTOCOL,
+        token: String::new(),
+        csr: leaf.renewal().unwrap().csr_pem,
+        hello,
+    };
+    let answer = bench.say(&leaf, frame).await.read().await;
+    matches!(answer, FromManager::Certificate { container, .. } if container == runner.id)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_latest_start_returns_unattended() {
+    let bench = Bench::start().await;
+    let runner = bench.runner("box-1").await;
+    visit(&bench, &runner, 5).await;
+    let older_copy = bench.about(&runner, 9);
+    let mut last = bench.about(&runner, 6);
+    last.start.claim = 77;
+    let mut session = bench.introduce(&runner, last.clone()).await;
+    session.welcome().await;
+    assert!(
+        !returns(&bench, &runner, bench.about(&runner, 7)).await,
+        "the default is manual"
+    );
+
+    readmit_by_key(&bench).await;
+    let mut invented = bench.about(&runner, 9);
+    invented.start.after = u64::MAX;
+    for (what, hello, expected) in [
+        ("an older copy", older_copy, false),
+        ("a number that was never assigned", invented, false),
+        ("the process that is still running", bench.about(&runner, 6), true),
+        ("the next process", bench.about(&runner, 7), true),
+        (
+            "after a crash before storing the certificate",
+            bench.about(&runner, 8),
+            true,
+        ),
+        (
+            "after a crash before storing the number",
+            Hello { boot: 7, ..last },
+            true,
+        ),
+    ] {
+        assert_eq!(returns(&bench, &runner, hello).await, expected, "{what}");
+    }
+    assert_eq!(bench.container(runner.id).cordoned, None);
+    bench.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unattended_return_ends_a_quarantine_but_not_an_operators_cordon() {
+    let bench = Bench::start().await;
+    readmit_by_key(&bench).await;
+    for (name, cordon) in [("box-1", None), ("box-2", Some("repairs"))] {
+        let runner = bench.runner(name).await;
+        let id = runner.id;
+        visit(&bench, &runner, 5).await;
+        if let Some(reason) = cordon {
+            let command = ContainerCommand::Cordon {
+                id,
+                reason: reason.into(),
+                condition: Precondition::Any,
+            };
+            bench.propose(Command::Container(command)).await.result.unwrap();
+        }
+        let copy = ended(&bench, &runner);
+        let csr = copy.renewal().unwrap().csr_pem;
+        refusal(bench.say(&copy, FromRunner::Renew { csr }).await.read().await);
+        assert!(bench.container(id).cordoned.is_some());
+
+        assert!(returns(&bench, &runner, bench.about(&runner, 6)).await);
+        visit(&bench, &runner, 6).await;
+        assert_eq!(bench.container(id).cordoned.as_deref(), cordon);
+    }
     bench.stop().await;
 }

@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{Revision, Sealed, encoding::named::named};
 
+/// The setting that says how a runner returns after its certificate has expired: `auto` or `manual`. Apply reads it, so it is not
+/// part of a manager's own configuration.
+#[doc(hidden)]
+pub const READMIT_SETTING: &str = "runners.readmit";
+
 /// The stored settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]

@@ -73,7 +73,8 @@ pub const MAX_FRAME_BYTES: usize = 4 << 20;
 /// From the runner to the manager.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FromRunner {
-    /// First frame of a runner without a certificate: who it wants to be, and the proof.
+    /// First frame of a runner without a certificate: who it wants to be, and the proof. A runner with an expired certificate
+    /// sends it without a token, to return by its key.
     Enroll {
         /// [`PROTOCOL`] of the runner.
         protocol: Versions,

@@ -1,21 +1,30 @@
-//! How a runner comes in: by a join token, or by its key when it was away until its certificate had ended.
+//! Gets a certificate for a runner that has none, or whose certificate has expired.
 //!
-//! A token lets it join at once, as a new container. Without one, or with one that is spent, the managers still know its
-//! key: it is the same container again once an operator has let it in.
+//! A runner with an expired certificate tries these in order:
+//!
+//! 1. Its key and start number. It stays the same container, so it keeps the files that were not saved yet.
+//! 2. A join token, with which it becomes a new container.
+//! 3. Its key alone, which needs an operator's approval.
 
 use super::{ca_cross_check::CaCrossCheck, identity::Identity, token::join_token};
 use crate::{
     config::RunnerConfig,
     model::{
         error_chain,
-        session::{FromManager, FromRunner},
+        session::{FromManager, FromRunner, spoken},
     },
     runner::{Runner, RunnerError, connection::link::Link, error::SessionError},
-    security::{self, Trust},
+    security::{self, JoinToken, Trust},
+    wire::WireError,
 };
 
+fn is_reset(error: &SessionError) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
+    matches!(error, SessionError::Wire(WireError::Io(error)) if matches!(error.kind(), BrokenPipe | ConnectionReset))
+}
+
 impl Runner {
-    /// Comes in; `ended` is what it was before. The outer error is for good.
+    /// Joins, or replaces the expired identity `ended`. The outer error is permanent.
     pub(in crate::runner) async fn come_in(
         &mut self,
         config: &RunnerConfig,
@@ -25,18 +34,39 @@ impl Runner {
         let Some(ended) = ended else {
             return Ok(self.join(&token?).await);
         };
-        let joined = match token {
-            Ok(token) => Some(self.join(&token).await),
-            Err(_) => None,
-        };
-        let come_in = match joined {
-            None | Some(Err(SessionError::Refused { retry: false, .. })) => self.ask_again(&ended).await,
-            Some(joined) => joined,
-        };
-        if come_in.is_err() {
+        let readmitted = self.readmit(&ended, token.ok()).await;
+        if readmitted.is_err() {
             self.identity = Some(ended);
         }
-        Ok(come_in)
+        Ok(readmitted)
+    }
+
+    async fn readmit(
+        &mut self,
+        ended: &Identity,
+        token: Option<JoinToken>,
+    ) -> Result<Identity, SessionError> {
+        let csr = ended.leaf.renewal()?.csr_pem;
+        let by_key = FromRunner::Enroll {
+            protocol: spoken(),
+            token: String::new(),
+            csr: csr.clone(),
+            hello: self.hello(None, Vec::new())?,
+        };
+        match self.ask_again(ended, &by_key).await {
+            // Managers before 0.4 always refuse this frame.
+            Err(SessionError::Refused { reason, .. }) => tracing::warn!("cannot return unattended: {reason}"),
+            // A manager that rejects the certificate may reset the connection before its alert is read.
+            Err(error) if error.needs_token() || is_reset(&error) => {}
+            other => return other,
+        }
+        if let Some(token) = token {
+            match self.join(&token).await {
+                Err(SessionError::Refused { retry: false, .. }) => {}
+                joined => return joined,
+            }
+        }
+        self.ask_again(ended, &FromRunner::Renew { csr }).await
     }
 
     /// A runner that a manager has just brought in has a token of its own time. If the managers no longer
@@ -74,14 +104,13 @@ impl Runner {
         joined.ok()
     }
 
-    /// Asks for another certificate with the one that has ended.
-    async fn ask_again(&self, ended: &Identity) -> Result<Identity, SessionError> {
+    /// Sends a request for a certificate, authenticated by the expired one, and stores the result.
+    async fn ask_again(&self, ended: &Identity, frame: &FromRunner) -> Result<Identity, SessionError> {
         let tls = security::session_client(&ended.trust, Some(&ended.leaf))?;
         let request = ended.leaf.renewal()?;
         let address = self.managers.current();
         let mut link = Link::open(address, tls.clone()).await?;
-        let csr = request.csr_pem;
-        link.send(&FromRunner::Renew { csr }).await?;
+        link.send(frame).await?;
         let FromManager::Certificate { container, chain } = link.answer().await? else {
             return Err(SessionError::Unexpected("expected a certificate"));
         };

@@ -76,7 +76,10 @@ pub fn is_unknown_to_peer(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(
         cause,
-        Some(Error::AlertReceived(rustls::AlertDescription::UnknownCA))
+        // A manager accepts the expired certificate of a runner that it knows.
+        Some(Error::AlertReceived(
+            rustls::AlertDescription::UnknownCA | rustls::AlertDescription::CertificateExpired
+        ))
     )
 }
 

@@ -1,11 +1,13 @@
-//! By which keys managers and runners are known.
+//! The pinned keys of managers and runners, and the readmission of runners whose certificates have expired.
 //!
-//! Whoever has a certificate of the cluster is let in by its key, once that is known: a certificate alone can be made by
-//! whoever has got hold of the CA's key.
+//! A known manager or runner is identified by its key, because anyone with the CA's key can make a certificate.
 
 use crate::{
-    command::{Outcome, Rejection},
-    model::{ContainerId, KeyFingerprint, ManagerId, ManagerPin, RunnerPin},
+    command::{Outcome, Precondition, Rejection},
+    model::{
+        Container, ContainerId, IncarnationClaim, KeyFingerprint, ManagerId, ManagerPin, READMIT_SETTING,
+        RunnerPin,
+    },
     state::{Decision, State},
 };
 
@@ -53,13 +55,41 @@ impl State {
             ca,
             quarantined: false,
         };
-        if self.runner_pins.insert(id, pin).is_none() {
-            self.note_worker_for_backups(&container);
+        match self.runner_pins.insert(id, pin) {
+            None => self.note_worker_for_backups(&container),
+            // The quarantine predates the setting, or an older copy caused it. An operator's own cordon stays.
+            Some(before)
+                if before.quarantined
+                    && self.readmits_by_key()
+                    && container.cordoned.as_deref() == Some(self.reasons().runner_quarantined()) =>
+            {
+                return self.cordon(id, None, &Precondition::Any);
+            }
+            Some(_) => {}
         }
         Ok(Outcome::Done)
     }
 
-    /// A runner has come with a certificate that had ended: it waits until an operator takes the cordon away.
+    /// Whether runners with expired certificates may return without an operator.
+    #[doc(hidden)]
+    pub fn readmits_by_key(&self) -> bool {
+        self.is_v4()
+            && matches!(self.settings.values.get(READMIT_SETTING), Some(Some(value)) if value == "auto")
+    }
+
+    /// Whether a runner process is the last one that was admitted for a container, or directly succeeds it.
+    #[doc(hidden)]
+    pub fn is_latest_start(&self, container: &Container, boot: u64, start: &IncarnationClaim) -> bool {
+        let starts = &container.starts;
+        // The last process may have exited before it stored its number.
+        let has_claim = start.claim != 0 && start.claim == starts.shown.claim;
+        // A recovered cluster does not know the numbers that were assigned after its backup.
+        let is_after_backup = (starts.number..self.recovered).contains(&start.after);
+        let follows = starts.last == 0 || start.after == starts.number || has_claim || is_after_backup;
+        boot != starts.refused && (boot == starts.last || follows)
+    }
+
+    /// Cordons the container of a runner whose certificate has expired, until an operator readmits it.
     pub(in crate::state) fn quarantine(&mut self, id: ContainerId) -> Decision {
         let known = self.known_container(id)?;
         let Some(pin) = self.runner_pins.get(&id).copied() else {

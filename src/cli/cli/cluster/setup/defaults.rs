@@ -18,7 +18,11 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const MAX_IMAGE_CONTAINERS: u32 = 100;
 
 /// Settings that only a new cluster gets.
-const INITIAL: [(&str, &str); 2] = [("adoption.enabled", "true"), ("gateway.listen", "0.0.0.0:7404")];
+const INITIAL: [(&str, &str); 3] = [
+    (crate::model::READMIT_SETTING, "auto"),
+    ("adoption.enabled", "true"),
+    ("gateway.listen", "0.0.0.0:7404"),
+];
 
 /// The options of `setup` that become cluster settings.
 #[derive(Debug, Args)]
