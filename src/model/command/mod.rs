@@ -211,6 +211,7 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
+            Self::Container(ContainerCommand::Assess { assessment, .. }) if assessment.disk_full => 4,
             Self::Container(ContainerCommand::Assess { assessment, .. }) if assessment.machine.is_some() => 3,
             Self::Engine(EngineCommand::Offer { .. }) => 3,
             Self::Cluster(ClusterCommand::CreateJoinToken(token)) if token.bounds.engine => 3,

@@ -359,6 +359,20 @@ fn a_replica_that_is_too_large_for_one_worker_gets_a_container_on_a_larger_one()
 }
 
 #[test]
+fn a_pool_grows_on_the_worker_whose_disks_have_room() {
+    let mut bench = with_replica(3, |_| {});
+    // The first worker has filled Docker's disk, and the second one its runner's.
+    for id in [21, 2] {
+        let mut host = HostInfo::clone(bench.container(id).assessment.as_ref().unwrap());
+        (host.number, host.disk_full) = (2, true);
+        bench.assess(id, 1, host).unwrap();
+    }
+    bench.deploy(2, |spec| spec.image = Some("app".into())).unwrap();
+    assert!(!bench.place(2, 21));
+    assert_eq!(wanted(&bench), [3]);
+}
+
+#[test]
 fn a_new_container_is_expected_on_its_workers_machine() {
     let constraints = serde_json::from_value(json!("quorate.machine=m2")).unwrap();
     assert_eq!(

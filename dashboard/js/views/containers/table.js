@@ -11,13 +11,14 @@ import { approve, cordon, drain, remove, undrain } from "./actions.js";
 
 /**
  * The container's state, and the conditions that keep new agents out of it.
- * @param {import("./actions.js").Container & {health: string}} container
+ * @param {import("./actions.js").Container & {health: string, disk_full?: boolean, assessment?: any}} container
  */
-export function stateBadges({ state, health, cordoned, drain }) {
+export function stateBadges({ state, health, cordoned, drain, disk_full: isFull, assessment }) {
   return h(
     "span.row",
     badge(state),
     health === "unhealthy" && badge(health),
+    (isFull || assessment?.disk_full) && badge("disk_full", { tone: "bad" }),
     cordoned !== null && badge("cordoned", { title: cordoned }),
     drain && badge(drain.state === "paused" ? "drain_paused" : drain.state, drain.state === "drained" ? { tone: "idle" } : {}),
   );

@@ -229,6 +229,13 @@ fn standing(container: &ContainerView) -> String {
     if container.health == HealthStatus::Unhealthy {
         standing += ", unhealthy";
     }
+    if container
+        .assessment
+        .as_ref()
+        .is_some_and(|host| host.is_disk_full())
+    {
+        standing += ", disk full";
+    }
     standing
 }
 

@@ -87,6 +87,9 @@ pub struct ContainerRow {
     pub since: Timestamp,
     /// The result of the engine's health check.
     pub health: HealthStatus,
+    /// Whether the disk of the container's runner is full.
+    #[serde(default)]
+    pub disk_full: bool,
     /// The name of the container's engine.
     pub engine: Option<Name>,
     /// The name of the pool that created the container.

@@ -59,6 +59,7 @@ pub(in crate::session) fn news(
     if !state.is_v3() {
         (assessment.machine, assessment.set_aside) = (None, None);
     }
+    assessment.disk_full = state.is_v4() && found.is_disk_full();
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
     let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(&assessment));
@@ -183,6 +184,28 @@ mod tests {
         }
         assert_eq!(news(&old.state, ONE, 1, &report(2)), None);
         assert_eq!(news(&new.state, ONE, 1, &report(2)), assess(report(2)));
+    }
+
+    #[test]
+    fn the_last_megabytes_of_a_disk_are_news_and_close_the_container_from_version_4() {
+        // An older runner reports only the sizes.
+        let report = |number, free: u64| HostInfo {
+            disk_bytes: 100 << 30,
+            disk_free_bytes: free << 20,
+            ..found(number, "6.1")
+        };
+        for (mut bench, closes) in [(StateFixture::v1(), false), (StateFixture::new(), true)] {
+            bench.ready_with(1, "", 0);
+            for (number, free, is_full) in [(1, 200, false), (2, 100, true), (3, 200, false)] {
+                let command = news(&bench.state, ONE, 1, &report(number, free));
+                bench.apply(command.unwrap()).unwrap();
+                let host = bench.container(1).assessment.as_ref().unwrap();
+                assert_eq!(
+                    (host.is_disk_full(), host.disk_full),
+                    (is_full, is_full && closes)
+                );
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

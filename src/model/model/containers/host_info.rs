@@ -54,6 +54,9 @@ const MAX_DISK: u64 = 1 << 60;
 /// How much of a disk has to become free or full until it is worth telling: a twentieth.
 const DISK_STEPS: u64 = 20;
 
+/// A disk is full with less free space than this, or than a twentieth of its size if that is less.
+const MIN_FREE_DISK: u64 = 128 << 20;
+
 /// The host information that a runner detects from inside its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self")]
@@ -99,6 +102,10 @@ pub struct HostInfo {
     /// The directory in which the runner has set aside unsaved state directories; null if there are none.
     #[serde(default)]
     pub set_aside: Option<String>,
+    /// Whether the disk is out of space or inodes, so that the container gets no new agents. Absent if false, and until the cluster
+    /// is finalized at version 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_full: bool,
 }
 
 named!(
@@ -113,7 +120,8 @@ named!(
         "separation",
         "platform",
         "machine",
-        "set_aside"
+        "set_aside",
+        "disk_full"
     ]
 );
 
@@ -124,8 +132,20 @@ impl HostInfo {
         !name.is_empty() && name.len() <= MAX_WORD && name.bytes().all(allowed)
     }
 
-    /// Whether it says the same as `other`, whichever looks they are from. Disks fill all the time: only
-    /// a twentieth of one is a difference.
+    /// The free space below which a disk of this size is full, in bytes.
+    #[doc(hidden)]
+    pub fn min_free_disk(size: u64) -> u64 {
+        MIN_FREE_DISK.min(size / DISK_STEPS)
+    }
+
+    /// Like `disk_full`, but also correct for an older runner and before cluster version 4. Apply must use the field.
+    #[doc(hidden)]
+    pub fn is_disk_full(&self) -> bool {
+        self.disk_full || self.disk_free_bytes < Self::min_free_disk(self.disk_bytes)
+    }
+
+    /// Whether two inspections found the same. Free space changes all the time, so it counts only if it differs by a twentieth of
+    /// the disk, or if only one of them found the disk full.
     pub fn says_the_same(&self, other: &Self) -> bool {
         let alike = |one: &Self| Self {
             number: 0,
@@ -133,7 +153,9 @@ impl HostInfo {
             ..one.clone()
         };
         let moved = self.disk_free_bytes.abs_diff(other.disk_free_bytes);
-        moved <= self.disk_bytes / DISK_STEPS && alike(self) == alike(other)
+        moved <= self.disk_bytes / DISK_STEPS
+            && self.is_disk_full() == other.is_disk_full()
+            && alike(self) == alike(other)
     }
 
     /// The value that constraints see for `key`, such as `capability/gpu`, `interpreter/python3`, `platform/glibc`.
@@ -274,6 +296,7 @@ mod tests {
             platform: [("glibc".into(), "2.36".into())].into(),
             machine: Some("host-1".into()),
             set_aside: None,
+            disk_full: false,
         }
     }
 
@@ -287,6 +310,7 @@ mod tests {
         let liar = HostInfo {
             machine: Some("a b".into()),
             set_aside: Some("a\nb".into()),
+            disk_full: true,
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,

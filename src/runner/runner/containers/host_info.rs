@@ -15,7 +15,7 @@ use nix::{
 pub(in crate::runner) use crate::machine::{disk, memory_limit, memory_of_machine};
 use crate::{
     machine::{cgroups, is_root_cgroup},
-    model::{Capabilities, Resources},
+    model::{Capabilities, HostInfo, Resources},
 };
 
 /// Platform and version.
@@ -60,6 +60,19 @@ pub(super) fn disk_used(dir: &Path) -> Option<u64> {
     let disk = statvfs(dir).ok()?;
     let used = disk.blocks().saturating_sub(disk.blocks_free());
     Some(used.saturating_mul(disk.fragment_size()))
+}
+
+/// Whether the disk of `dir` is out of space or inodes. Blocks.
+///
+/// A disk that `was_full` needs twice the minimum, so that the result does not flap.
+pub(super) fn is_disk_full(dir: &Path, was_full: bool) -> bool {
+    const MIN_FREE_INODES: u64 = 1000;
+    let factor = 1 + u64::from(was_full);
+    let lacks_space = disk(dir).is_some_and(|(size, free)| free < factor * HostInfo::min_free_disk(size));
+    // A file system without a limit on inodes, such as Btrfs, reports a total of zero.
+    lacks_space
+        || statvfs(dir)
+            .is_ok_and(|found| found.files_available() < factor * MIN_FREE_INODES.min(found.files() / 20))
 }
 
 pub(in crate::runner) fn number(root: &Path, file: &str) -> Option<u64> {

@@ -6,7 +6,11 @@
 
 use std::{fs, path::Path, path::PathBuf, sync::Arc, time::Duration};
 
-use tokio::{sync::watch, task::JoinHandle, time::sleep};
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
 use super::{host_info, interpreters::Interpreters, platform};
 use crate::{
@@ -14,6 +18,9 @@ use crate::{
     runner::{isolation::level::Isolator, process::handle::Spawner},
     task::{run_blocking, spawn_boxed},
 };
+
+/// The interval at which the disk is checked between inspections.
+const DISK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The latest host information; `None` before the first inspection.
 pub(in crate::runner) type LatestHostInfo = watch::Receiver<Option<Arc<HostInfo>>>;
@@ -67,8 +74,11 @@ impl InspectionSettings {
         let platform = run_blocking(move || platform::detect(&root))
             .await
             .unwrap_or_default();
+        let mut is_full = false;
         loop {
+            is_full = self.is_disk_full(is_full).await;
             if let Some(mut seen) = self.look(&mut interpreters).await {
+                seen.disk_full = is_full;
                 number += 1;
                 (seen.number, seen.platform) = (number, platform.clone());
                 if !logged.as_ref().is_some_and(|last| last.says_the_same(&seen)) {
@@ -77,8 +87,24 @@ impl InspectionSettings {
                 }
                 found.send_replace(Some(Arc::new(seen)));
             }
-            sleep(self.every).await;
+            let _ = timeout(self.every, self.disk_changed(is_full)).await;
         }
+    }
+
+    /// Returns when the disk has become full, or has room again.
+    async fn disk_changed(&self, was_full: bool) {
+        loop {
+            sleep(DISK_INTERVAL).await;
+            if self.is_disk_full(was_full).await != was_full {
+                return;
+            }
+        }
+    }
+
+    async fn is_disk_full(&self, was_full: bool) -> bool {
+        let dir = self.dir.clone();
+        let is_full = run_blocking(move || host_info::is_disk_full(&dir, was_full));
+        is_full.await.unwrap_or(was_full)
     }
 
     /// `None` when the runtime is ending.

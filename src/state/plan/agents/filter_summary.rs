@@ -32,6 +32,7 @@ impl<'a> FilterSummary<'a> {
                     | FilterFailure::Cordoned { .. }
                     | FilterFailure::Drained
                     | FilterFailure::Unhealthy
+                    | FilterFailure::DiskFull
             )
         };
         match self.0.as_slice() {

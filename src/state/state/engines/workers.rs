@@ -168,6 +168,7 @@ impl State {
             Some(None | Some(Err(fit::FilterFailure::NotReady { .. }))) => {
                 Some("is on a worker that is not ready")
             }
+            Some(Some(Err(fit::FilterFailure::DiskFull))) => Some("is on a worker whose disk is full"),
             Some(Some(Err(_))) => Some("is on a worker that is cordoned, drained or unhealthy"),
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::FilterFailure;
 
-// A migration stores the texts of `Cordoned` and `Drained` as its failure: reword those through `Reasons`.
+// A migration stores the texts of `Cordoned`, `Drained` and `DiskFull` as its failure: reword those through `Reasons`.
 impl fmt::Display for FilterFailure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -18,6 +18,7 @@ impl fmt::Display for FilterFailure<'_> {
             Self::Unhealthy => f.write_str(
                 "is unhealthy: the engine's health check fails; see `docker inspect` for its output",
             ),
+            Self::DiskFull => f.write_str("has a full disk"),
             Self::Reserved => f.write_str("is reserved for agents that name its image"),
             Self::OtherImage { image } => write!(f, "was not created for image `{image}`"),
             Self::OtherDigest => f.write_str("has another build of the image"),
@@ -72,6 +73,7 @@ impl FilterFailure<'_> {
             Self::Cordoned { .. } => "run `quorate container uncordon` on one of them, or add a container",
             Self::Drained => "run `quorate container undrain` on one of them, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
+            Self::DiskFull => "free up disk space on one of them, or add a container",
             Self::Reserved => "add a container, or give the agent an `image`",
             Self::OtherImage { .. } | Self::OtherDigest | Self::OtherService | Self::SameEngine => {
                 "`quorate pool ls` shows the pool of its image"
@@ -114,6 +116,7 @@ impl FilterFailure<'_> {
             Self::Cordoned { .. } => format!("{n} {is} cordoned"),
             Self::Drained => format!("{n} {is} drained"),
             Self::Unhealthy => format!("{n} {is} unhealthy"),
+            Self::DiskFull => format!("{n} {has} a full disk"),
             Self::Reserved => format!("{n} {is} reserved for agents with an `image`"),
             Self::OtherImage { image } => format!("{n} {is} not for image `{image}`"),
             Self::OtherDigest => format!("{n} {has} another build of the image"),

@@ -76,6 +76,8 @@ pub enum FilterFailure<'a> {
     Drained,
     /// The engine's health check of the container fails.
     Unhealthy,
+    /// The disk of the container's runner is full.
+    DiskFull,
     /// The container is reserved for the agents of an image, and this agent names none.
     Reserved,
     /// The container was not created for the agent's image.
@@ -308,7 +310,7 @@ type Filter = for<'a> fn(Needs<'a>, Offer<'a>) -> Result<(), FilterFailure<'a>>;
 type OpenFilter = for<'a> fn(&'a Container) -> Result<(), FilterFailure<'a>>;
 
 /// Whether it takes agents at all.
-const OPEN: [OpenFilter; 4] = [state, cordon, drain, health];
+const OPEN: [OpenFilter; 5] = [state, cordon, drain, health, disk];
 
 /// Whether it is what the agent asks for. No placement changes it.
 const SUITED: [Filter; 2] = [image, constraints];
@@ -378,6 +380,13 @@ fn health(container: &Container) -> Result<(), FilterFailure<'_>> {
     match container.health {
         HealthStatus::Unhealthy => Err(FilterFailure::Unhealthy),
         HealthStatus::Unchecked | HealthStatus::Starting | HealthStatus::Healthy => Ok(()),
+    }
+}
+
+fn disk(container: &Container) -> Result<(), FilterFailure<'_>> {
+    match &container.assessment {
+        Some(host) if host.disk_full => Err(FilterFailure::DiskFull),
+        _ => Ok(()),
     }
 }
 

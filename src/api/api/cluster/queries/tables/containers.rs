@@ -137,6 +137,10 @@ impl ContainerEntry<'_> {
             reason: container.reason.clone(),
             since: container.since,
             health: container.health,
+            disk_full: container
+                .assessment
+                .as_ref()
+                .is_some_and(|host| host.is_disk_full()),
             engine: engine_name(self.state, container).cloned(),
             pool: pool.map(|pool| pool.spec.name.clone()),
             manager: container.holder(),
