@@ -191,14 +191,14 @@ impl State {
     pub(super) fn dead_letters_due(&self) -> Option<Timestamp> {
         self.dead_letters
             .get_min()
-            .map(|(_, oldest)| oldest.at.after(KEEP_FOR))
+            .map(|(_, oldest)| oldest.at.after(KEEP_FOR).max(self.retention_resumes_at()))
     }
 
     pub(super) fn forget_dead_letters(&mut self, work: &mut Work) {
         let old = self
             .dead_letters
             .values()
-            .take_while(|dead| dead.at.after(KEEP_FOR) <= self.now);
+            .take_while(|dead| dead.at.after(KEEP_FOR).max(self.retention_resumes_at()) <= self.now);
         let old: Vec<_> = old.take(work.0).map(|dead| dead.number).collect();
         work.spend(old.len());
         self.purge(&old);

@@ -412,7 +412,11 @@ impl Mailbox {
                 self.end(number, EntryEvent::Acknowledged, fates);
             }
             Timer::Letter(number) if self.letter(number)?.stage == Stage::Queued => {
-                self.end(number, EntryEvent::Dead(DeadReason::Expired), fates);
+                if now < retries.kept_until && self.letter(number)?.message.post.ttl_seconds.is_none() {
+                    self.change(number, |letter| letter.expires = retries.kept_until);
+                } else {
+                    self.end(number, EntryEvent::Dead(DeadReason::Expired), fates);
+                }
             }
             Timer::Letter(number) => {
                 let letter = self.take_out(number)?;

@@ -19,6 +19,8 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Retries {
     pub now: Timestamp,
+    /// Messages with the default time to live do not expire before this.
+    pub kept_until: Timestamp,
     timers: Option<RetryPolicy>,
     messages: Option<RetryPolicy>,
 }
@@ -63,6 +65,7 @@ impl State {
             .map(|_| RetryPolicy::default());
         Retries {
             now: self.now,
+            kept_until: self.retention_resumes_at(),
             timers: chosen.or(default),
             messages: chosen,
         }

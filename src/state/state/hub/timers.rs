@@ -2,6 +2,8 @@
 //!
 //! A missed acknowledgement deadline costs an attempt, unless the cluster may have kept the receiver from acknowledging.
 
+use std::time::Duration;
+
 use super::{Work, caller::Holder, send::seconds};
 use crate::{
     model::{
@@ -11,7 +13,19 @@ use crate::{
     state::State,
 };
 
+/// How long the default retention of messages and dead letters is suspended after a change of leader. The cluster may have been off
+/// for all of their lifetime.
+const GRACE: Duration = Duration::from_secs(3600);
+
 impl State {
+    /// The end of the current leader's [`GRACE`].
+    pub(super) fn retention_resumes_at(&self) -> Timestamp {
+        match self.is_v4() {
+            true => self.hub.term_since.after(GRACE),
+            false => Timestamp::default(),
+        }
+    }
+
     pub(super) fn tick(&mut self, work: &mut Work) {
         while let Some((due, id)) = self.index.hub.due.get_min().cloned()
             && due <= self.now
@@ -34,6 +48,9 @@ impl State {
                 .is_some_and(|due| due <= now)
         };
         if is_due(self) {
+            if self.is_v4() {
+                self.note_leader();
+            }
             if self.is_v2() {
                 self.release_interrupted(id, work);
             }

@@ -69,3 +69,32 @@ fn withdrawn_messages_keep_their_order_and_their_attempts() {
     assert_eq!(bench.take(&receiver, 9), "c* d*");
     assert_eq!(bench.dead(), [("a", DeadReason::PayloadLost)]);
 }
+
+#[test]
+fn messages_and_dead_letters_outlast_a_month_without_managers() {
+    let expired = |ids: &[&'static str]| Vec::from_iter(ids.iter().map(|id| (*id, DeadReason::Expired)));
+    for (version, delivered, dead, later) in [
+        (
+            3,
+            "",
+            &["timed", "a", "unread"][..],
+            &["timed", "a", "unread"][..],
+        ),
+        (4, "a", &["old", "timed"][..], &["timed", "unread"][..]),
+    ] {
+        let mut bench = StateFixture::with_hub(&[2], json!({})).at_version(version);
+        bench.mail_with("old", "a2", |post| post.ttl_seconds = Some(1));
+        bench.tick_after(2);
+        bench.mail_with("timed", "a2", |post| post.ttl_seconds = Some(60));
+        let [a, _] = bench.mail("a2", ["a", "unread"]);
+        bench.elections += 1;
+        bench.tick_after(30 * 24 * 3600);
+        assert_eq!(bench.dead(), expired(dead));
+        assert!(bench.state.hub_due() > Some(bench.state.now()));
+        let receiver = bench.process(2, 1);
+        assert_eq!(bench.take(&receiver, 1), delivered);
+        bench.ack(&receiver, &[a]);
+        bench.tick_after(3600);
+        assert_eq!(bench.dead(), expired(later));
+    }
+}
