@@ -25,6 +25,9 @@ use crate::{
 /// How long after a rollout repeated crashes still make it fail.
 const PROBATION: Duration = Duration::from_secs(120);
 
+/// A leader acts on a deadline at once, so one that is overdue by this much has passed while the cluster was down.
+const OUTAGE: Duration = Duration::from_secs(60);
+
 /// What a roll-out does next.
 enum Step {
     /// Asks the runners of these placements to fetch the new bundles.
@@ -34,7 +37,7 @@ enum Step {
     HandOver(Vec<Arc<Placement>>),
     /// Records why the next replica is left running, or that the obstacle is gone.
     NoteObstacle(Option<String>),
-    /// Restarts the deadline, which does not cover the time of a job that the agent waits for.
+    /// Restarts the deadline, which covers neither an outage nor the time of a job that the agent waits for.
     Extend,
     Finish,
     Fail(String),
@@ -381,7 +384,9 @@ impl State {
         } else if !self.is_late(agent, rollout, now) {
             return None;
         }
-        why_late(deadline(agent, rollout), unhealthy.first(), obstacle.or(fetching)).map(Step::Fail)
+        let why = why_late(deadline(agent, rollout), unhealthy.first(), obstacle.or(fetching))?;
+        let was_down = self.is_v4() && self.is_late(agent, rollout, now.before(OUTAGE));
+        Some(if was_down { Step::Extend } else { Step::Fail(why) })
     }
 
     fn is_late(&self, agent: &Agent, rollout: &Rollout, now: Timestamp) -> bool {

@@ -261,6 +261,22 @@ fn replicas_that_lost_their_lease_are_not_all_given_to_a_broken_spec() {
 }
 
 #[test]
+fn an_outage_restarts_the_deadline_of_a_rollout() {
+    for (version, command, expected) in [
+        (3, "new", RolloutState::Reverted),
+        (4, "new", RolloutState::Done),
+        (4, "hang", RolloutState::Reverted),
+    ] {
+        let mut world = World::at_version(version, json!({"update": {"deadline_seconds": 20}}));
+        world.update(json!({"command": command}));
+        world.run(1);
+        world.bench.revision += 7 * 24 * 3_600_000;
+        world.run(60);
+        assert_eq!(world.rollout(), expected, "{command} at version {version}");
+    }
+}
+
+#[test]
 fn replicas_that_never_come_back_are_replaced_in_turn() {
     let mut world = World::of(json!({"replicas": 3}));
     let before = world.epochs();
