@@ -162,7 +162,9 @@ pub(super) async fn show_objects(consensus: Consensus) {
         show(&consensus.objects());
         show_hub(&consensus.objects());
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
-        if changes.changed().await.is_err() {
+        // A replica that went back stops being counted after an hour, even if nothing changes.
+        let changed = tokio::time::timeout(std::time::Duration::from_secs(60), changes.changed());
+        if matches!(changed.await, Ok(Err(_))) {
             return;
         }
     }

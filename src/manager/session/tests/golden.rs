@@ -370,6 +370,7 @@ fn frames_of_the_hub_stay_as_they_were_written() {
                         after: Some(6),
                         is_full: false,
                         is_last: true,
+                        is_blank: false,
                     },
                     batched: Some(7),
                     missed: 10,

@@ -115,6 +115,8 @@ pub struct SaveLink {
     pub is_full: bool,
     /// Whether the process has exited, so that the save has all of its writes.
     pub is_last: bool,
+    /// Whether the save has no volume, and no file that the program wrote.
+    pub is_blank: bool,
 }
 
 /// A start of a replica from a save that may lack the last writes of its previous process.

@@ -36,6 +36,11 @@ const NAMED: usize = 3;
 /// The files of an SQLite database. The database itself is last.
 const DATABASE_SUFFIXES: [&str; 4] = ["-shm", "-wal", "-journal", ""];
 
+/// Whether a path in a save is that of the index.
+pub(in crate::runner) fn is_saved_at(path: &Path) -> bool {
+    path.strip_prefix(super::SAVED_FILES) == Ok(Path::new(FILE))
+}
+
 /// An entry of a bundle. This is a stored format: append variants, and never change one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Original {

@@ -3,7 +3,11 @@
 use std::{io, sync::Arc, time::Instant};
 
 use super::{cut::Tracker, draft::Delta};
-use crate::model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES};
+use crate::{
+    model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES},
+    runner::kept::index,
+    save_format::Entry,
+};
 
 /// A cut that the managers have not confirmed.
 pub(super) struct Pending {
@@ -15,6 +19,7 @@ pub(super) struct Pending {
     pub taken: Instant,
     pub oldest_write: Instant,
     pub missed: u32,
+    pub is_blank: bool,
 }
 
 impl Pending {
@@ -24,7 +29,13 @@ impl Pending {
             [size] if size <= MAX_BATCHED_BYTES as usize => (Some(size as u32), 0),
             ref sizes => (None, sizes.len()),
         };
+        let is_blank =
+            !tracker.scanner.scope.has_volumes()
+                && tracker.scanner.draft.tree().entries().all(|(path, entry)| {
+                    matches!(entry, Entry::Directory { .. }) || index::is_saved_at(path)
+                });
         Ok(Self {
+            is_blank,
             chunks: (0..count)
                 .map(|at| digest::of(&delta.segment(at)?[..]))
                 .collect::<io::Result<_>>()?,

@@ -373,6 +373,7 @@ impl Actor {
                 after,
                 is_full,
                 is_last,
+                is_blank: pending.is_blank,
             },
             batched: pending.batched,
             missed: pending.missed,

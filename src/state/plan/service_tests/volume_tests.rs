@@ -53,6 +53,7 @@ fn save(bench: &mut StateFixture, is_last: bool) {
             },
             after: bench.state.checkpoint(REPLICA).map(|latest| latest.version),
             is_full: true,
+            is_blank: false,
             is_last,
         },
         at: bench.state.now(),

@@ -276,6 +276,7 @@ impl State {
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
         self.index.note_saves(&new);
         if old.save_failure().is_some() != new.save_failure().is_some() {
+            self.note_written(new.replica);
             self.note_volume_save(
                 &new,
                 new.save_failure().is_none() && new.state == AgentState::Running,

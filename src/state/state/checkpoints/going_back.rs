@@ -3,6 +3,9 @@
 //! A runner *opens* a state directory before it starts a process, and the save after the process's exit closes it. If a directory is
 //! opened while another one of the replica is still open, the writes since the latest save are not in it. Nobody can tell whether a
 //! dead machine had any such writes, so an idle replica is reported too.
+//!
+//! Files are kept by default, also for programs that never write one. Such a replica gets the event and the status, but is not a
+//! problem and raises no alert.
 
 use std::time::Duration;
 
@@ -27,6 +30,10 @@ pub(in crate::state) struct DirectoryUse {
     went_back: Option<WentBack>,
     /// See [`super::reboots`].
     pub(super) awaits_reboot: bool,
+    /// Whether any save has had a file of the program, or has failed.
+    has_written: bool,
+    /// Whether the replica was stateless when it went back.
+    was_stateless: bool,
 }
 
 impl State {
@@ -56,13 +63,39 @@ impl State {
                         .map_or(latest.at, |chain| chain.taken_at)
                 }),
             };
-            used.went_back = Some(went_back);
+            (used.went_back, used.was_stateless) = (Some(went_back), self.is_stateless(replica));
             self.touch_agent(replica.agent);
             self.report_loss(replica, &went_back.describe());
         }
         self.directories.insert(replica, DirectoryUse { restore, ..used });
         self.set_writing(replica, true);
         Ok(Outcome::Done)
+    }
+
+    /// Records that a replica's program has written a kept file. No directory is recorded before cluster version 4.
+    pub(in crate::state) fn note_written(&mut self, replica: ReplicaId) {
+        if let Some(used) = self
+            .directories
+            .get(&replica)
+            .copied()
+            .filter(|used| !used.has_written)
+        {
+            self.directories.insert(
+                replica,
+                DirectoryUse {
+                    has_written: true,
+                    ..used
+                },
+            );
+        }
+    }
+
+    /// Whether a replica's spec names no data, and its saves show that it has never written any.
+    fn is_stateless(&self, replica: ReplicaId) -> bool {
+        let spec = self.agents.get(&replica.agent).map(|agent| &agent.spec);
+        spec.is_some_and(|spec| spec.checkpoint.is_none() && spec.kept_files().is_empty())
+            && self.checkpoint(replica).is_some_and(|latest| latest.incremental)
+            && !self.directory_use(replica).has_written
     }
 
     /// Whether the directory of the active placement is already recorded as open.
@@ -112,12 +145,13 @@ impl State {
         self.directory_use(replica).went_back
     }
 
-    /// The replicas that went back in the last hour.
+    /// The replicas that went back in the last hour, except for stateless ones.
     #[doc(hidden)]
     pub fn recently_went_back(&self, now: Timestamp) -> impl Iterator<Item = (ReplicaId, WentBack)> {
         let all = self
             .directories
             .iter()
+            .filter(|(_, used)| !used.was_stateless)
             .filter_map(|(replica, used)| Some((*replica, used.went_back?)));
         all.filter(move |(_, one)| now.since(one.at) < RECENT)
     }

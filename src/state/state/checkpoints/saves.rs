@@ -232,6 +232,9 @@ impl State {
             _ => self.change_blobs_of(replica, change),
         }
         self.set_writing(replica, !link.is_last);
+        if !link.is_blank {
+            self.note_written(replica);
+        }
         if let Some(placement) = self.active(replica).cloned() {
             self.note_volume_save(&placement, true);
         }

@@ -24,6 +24,7 @@ impl State {
         else {
             return;
         };
+        self.note_written(placement.replica);
         self.note_volume_save(placement, false);
         if self.leaves_files_behind(placement) {
             return;

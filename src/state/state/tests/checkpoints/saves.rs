@@ -50,6 +50,7 @@ fn next(bench: &StateFixture, agent: u64, n: u8) -> NewSave {
             after,
             is_full: after.is_none(),
             is_last: false,
+            is_blank: false,
         },
         at: bench.state.now(),
         segments: vec![Segment {
