@@ -156,6 +156,18 @@ codes! {
     OutcomeUnknown = GATEWAY_TIMEOUT, "outcome_unknown", "The outcome of the request is unknown";
 }
 
+/// The characters that are kept at each end of a long detail, which may quote the request.
+const DETAIL_ENDS: usize = 4096;
+
+/// Replaces the middle of a text with `…`, and keeps `ends` characters on each side.
+pub(super) fn abridge(text: &str, ends: usize) -> String {
+    let mut places = text.char_indices().map(|(at, _)| at);
+    match (places.nth(ends), places.nth_back(ends.saturating_sub(1))) {
+        (Some(from), Some(to)) => format!("{}…{}", &text[..from], &text[to..]),
+        _ => text.to_owned(),
+    }
+}
+
 /// An error answer. Boxed, because it travels in every `Result` of this module.
 #[derive(Debug)]
 pub struct Problem(Box<Content>);
@@ -254,7 +266,7 @@ impl Problem {
         members.insert("title".into(), code.title().into());
         members.insert("status".into(), code.status().as_u16().into());
         members.insert("code".into(), code.as_str().into());
-        members.insert("detail".into(), self.0.detail.clone().into());
+        members.insert("detail".into(), abridge(&self.0.detail, DETAIL_ENDS).into());
         for (member, value) in &self.0.extra {
             members.insert(member.clone(), value.clone());
         }
@@ -303,5 +315,15 @@ mod tests {
                 code.status() == StatusCode::GATEWAY_TIMEOUT
             );
         }
+    }
+
+    #[test]
+    fn a_long_detail_loses_its_middle() {
+        assert_eq!([abridge("äbcö", 2), abridge("äbxcö", 2)], ["äbcö", "äb…cö"]);
+        let json = Problem::new(Code::InvalidSpec, "é".repeat(500_000)).json();
+        assert_eq!(
+            json["detail"].as_str().unwrap().chars().count(),
+            2 * DETAIL_ENDS + 1
+        );
     }
 }

@@ -14,9 +14,27 @@ use tokio::{fs::File, io::AsyncReadExt, time::timeout};
 use tokio_util::io::ReaderStream;
 
 use crate::{
-    http::{Code, Problem, quota::QuotaPermit},
+    http::{Code, Problem, problem::abridge, quota::QuotaPermit},
     model::{unknown_field, unknown_variant},
 };
+
+/// A body up to this size is parsed or hashed in about a millisecond. Handle a larger one on another thread.
+#[doc(hidden)]
+pub const SMALL_BYTES: usize = 64 << 10;
+
+/// The characters that are kept at each end of a parser's message. The end has room for the expected fields.
+const MESSAGE_ENDS: usize = 1500;
+
+/// The same for an unknown word in that message.
+const WORD_ENDS: usize = 40;
+
+/// Whether a body is known to have at most [`SMALL_BYTES`].
+#[doc(hidden)]
+pub fn is_small(body: &Body) -> bool {
+    axum::body::HttpBody::size_hint(body)
+        .upper()
+        .is_some_and(|bytes| bytes <= SMALL_BYTES as u64)
+}
 
 fn too_large(limit: usize) -> Problem {
     Problem::new(
@@ -148,23 +166,29 @@ pub fn expect_json(headers: &HeaderMap) -> Result<(), Problem> {
 /// # Errors
 /// `malformed_json`, `unknown_field` (with the nearest known one) or `invalid_field`, with the line and column.
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(json).map_err(|error| {
-        let message = error.to_string();
-        let (code, detail) = match (error.classify(), unknown_field(&message)) {
-            (serde_json::error::Category::Data, Some((_, Some(near)))) => {
-                (Code::UnknownField, format!("{message}; did you mean `{near}`?"))
-            }
-            (serde_json::error::Category::Data, Some((_, None))) => (Code::UnknownField, message),
-            (serde_json::error::Category::Data, None) => match unknown_variant(&message) {
-                Some((_, Some(near))) => (Code::InvalidField, format!("{message}; did you mean `{near}`?")),
-                _ => (Code::InvalidField, message),
-            },
-            _ => (Code::MalformedJson, message),
-        };
-        Problem::new(code, detail)
-            .with("line", error.line())
-            .with("column", error.column())
-    })
+    serde_json::from_slice(json).map_err(|error| invalid_json(&error))
+}
+
+fn invalid_json(error: &serde_json::Error) -> Problem {
+    // Serde quotes the offending name or value in full.
+    let mut message = abridge(&error.to_string(), MESSAGE_ENDS);
+    if let Some((word, _)) = unknown_field(&message).or_else(|| unknown_variant(&message)) {
+        message = message.replacen(word, &abridge(word, WORD_ENDS), 1);
+    }
+    let (code, detail) = match (error.classify(), unknown_field(&message)) {
+        (serde_json::error::Category::Data, Some((_, Some(near)))) => {
+            (Code::UnknownField, format!("{message}; did you mean `{near}`?"))
+        }
+        (serde_json::error::Category::Data, Some((_, None))) => (Code::UnknownField, message),
+        (serde_json::error::Category::Data, None) => match unknown_variant(&message) {
+            Some((_, Some(near))) => (Code::InvalidField, format!("{message}; did you mean `{near}`?")),
+            _ => (Code::InvalidField, message),
+        },
+        _ => (Code::MalformedJson, message),
+    };
+    Problem::new(code, detail)
+        .with("line", error.line())
+        .with("column", error.column())
 }
 
 #[cfg(test)]
@@ -261,5 +285,29 @@ mod tests {
         assert_eq!(read(100, &mut of(3)).await.unwrap_err().code(), Code::NoRoom);
         drop(first);
         assert!(read(100, &mut of(3)).await.is_ok());
+    }
+
+    #[test]
+    fn huge_names_and_values_are_not_echoed() {
+        let (word, ticks) = ("x".repeat(500_000), "a`".repeat(250_000));
+        for (member, code, most) in [
+            (format!(r#""{word}":1"#), Code::UnknownField, MESSAGE_ENDS),
+            (
+                format!(r#""{ticks}":1"#),
+                Code::UnknownField,
+                2 * MESSAGE_ENDS + 100,
+            ),
+            (
+                format!(r#""replicas":"{word}""#),
+                Code::InvalidField,
+                2 * MESSAGE_ENDS + 100,
+            ),
+        ] {
+            let problem = parse::<AgentSpec>(format!("{{{member}}}").as_bytes()).unwrap_err();
+            let json = problem.json();
+            let detail = json["detail"].as_str().unwrap();
+            assert!(detail.len() < most, "{} bytes", detail.len());
+            assert!(problem.is(code) && detail.contains("expected"), "{detail}");
+        }
     }
 }

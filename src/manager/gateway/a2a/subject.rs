@@ -131,9 +131,10 @@ fn subject_in(params: &str) -> Option<Subject> {
     };
     let referenced = || {
         let ids = find(object, &["referenceTaskIds"]).or_else(|| find(object, &["reference_task_ids"]))?;
-        let ids: Vec<String> = serde_json::from_str(ids)
-            .ok()
-            .filter(|_| ids.len() <= 16 * MAX_ID_BYTES)?;
+        if ids.len() > 16 * MAX_ID_BYTES {
+            return None;
+        }
+        let ids: Vec<String> = serde_json::from_str(ids).ok()?;
         ids.into_iter().next().map(Subject::Task)
     };
     id_in(object, task_names)

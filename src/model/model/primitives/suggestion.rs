@@ -1,7 +1,13 @@
 //! Suggests the closest known word for a misspelled one.
 
-/// The word nearest to `word`, if any is near enough to be a slip.
+/// A longer word is not a misspelling, and comparing it would take time that grows with its length.
+const MAX_WORD_BYTES: usize = 128;
+
+/// Returns the known word that is closest to `word`, if any is close enough to suggest a misspelling.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if word.len() > MAX_WORD_BYTES {
+        return None;
+    }
     known
         .into_iter()
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
@@ -54,5 +60,11 @@ mod tests {
             .to_string();
         assert_eq!(unknown_field(&error), Some(("comand", Some("command"))));
         assert_eq!(unknown_field("missing field `x`"), None);
+    }
+
+    #[test]
+    fn a_long_word_is_compared_with_nothing() {
+        let known = ["limit"].into_iter().inspect(|_| panic!("a word was compared"));
+        assert_eq!(nearest(&"x".repeat(MAX_WORD_BYTES + 1), known), None);
     }
 }

@@ -3,8 +3,10 @@
 //! Apply never evaluates a cron expression, because managers of different releases can have different time zone rules. The leader
 //! computes the times and proposes them.
 
+use std::{cell::Cell, cmp::Ordering};
+
 use croner::{
-    Cron,
+    CivilDateTime, Cron, CronDateTime, CronError, Resolution, Weekday,
     parser::{CronParser, FixedTimeRule, Year},
 };
 use jiff::tz::TimeZone;
@@ -17,6 +19,10 @@ const MAX_CRON_BYTES: usize = 200;
 
 /// Room for any explanation of the parser, which may quote the expression.
 const MAX_EXPLANATION: usize = 3 * MAX_CRON_BYTES;
+
+/// The time zone lookups of one search. Crossing the gap of a clock change takes one for each skipped second, so an expression
+/// that matches only in that gap would otherwise need ten million.
+const MAX_LOOKUPS: u32 = 10_000;
 
 /// Missed cron occurrences are counted up to this number.
 const MAX_COUNTED: u32 = 100;
@@ -71,6 +77,42 @@ fn parser(open_steps: bool) -> CronParser {
         .build()
 }
 
+/// A time that counts the lookups of a search, and ends the search after [`MAX_LOOKUPS`].
+#[derive(Clone)]
+struct Metered<'a, T>(T, &'a Cell<u32>);
+
+impl<T: CronDateTime> CronDateTime for Metered<'_, T> {
+    fn to_civil(&self) -> CivilDateTime {
+        self.0.to_civil()
+    }
+
+    fn civil_weekday(&self) -> Weekday {
+        self.0.civil_weekday()
+    }
+
+    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
+        if self.1.get() >= MAX_LOOKUPS {
+            return Err(CronError::TimeSearchLimitExceeded);
+        }
+        self.1.set(self.1.get() + 1);
+        Ok(match self.0.resolve_civil(civil)? {
+            Resolution::Single(time) => Resolution::Single(Self(time, self.1)),
+            Resolution::Ambiguous(earlier, later) => {
+                Resolution::Ambiguous(Self(earlier, self.1), Self(later, self.1))
+            }
+            Resolution::Gap => Resolution::Gap,
+        })
+    }
+
+    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
+        Some(Self(self.0.checked_add_seconds(seconds)?, self.1))
+    }
+
+    fn cmp_instant(&self, other: &Self) -> Ordering {
+        self.0.cmp_instant(&other.0)
+    }
+}
+
 struct Calendar(Cron, TimeZone);
 
 impl Calendar {
@@ -97,14 +139,18 @@ impl Calendar {
 
     /// The first occurrence after `from`, or the last one up to it.
     fn search(&self, from: Timestamp, forward: bool) -> Option<Timestamp> {
+        self.search_counting(from, forward, &Cell::new(0))
+    }
+
+    fn search_counting(&self, from: Timestamp, forward: bool, lookups: &Cell<u32>) -> Option<Timestamp> {
         // Occurrences are whole seconds.
         let from = jiff::Timestamp::from_second(i64::try_from(from.0 / 1000).ok()?).ok()?;
-        let from = from.to_zoned_datetime(self.1.clone());
+        let from = Metered(from.to_zoned_datetime(self.1.clone()), lookups);
         let found = match forward {
             true => self.0.find_next_occurrence(&from, false),
             false => self.0.find_previous_occurrence(&from, true),
         };
-        let millis = found.ok()?.timestamp().as_millisecond();
+        let millis = found.ok()?.0.timestamp().as_millisecond();
         u64::try_from(millis).ok().map(Timestamp)
     }
 }
@@ -275,6 +321,26 @@ mod tests {
             let job = serde_json::json!({"name": "a", "command": "x", "kind": "job", "schedule": {"cron": expression}});
             let job: crate::model::AgentSpec = serde_json::from_str(&job.to_string()).unwrap();
             assert_eq!(job.since(), since, "{minutes}");
+        }
+    }
+
+    #[test]
+    fn a_search_is_bounded_and_still_finds_rare_occurrences() {
+        let (now, lookups) = (at("2026-03-28T12:00:00Z"), Cell::new(0));
+        let always_skipped = Calendar::parse("* * 2 * 3 0L", "Europe/Berlin").unwrap();
+        assert_eq!(always_skipped.search_counting(now, true, &lookups), None);
+        assert_eq!(lookups.get(), MAX_LOOKUPS);
+        for (expression, timezone, next) in [
+            ("* * 2 * * *", "Europe/Berlin", "2026-03-30T00:00:00Z"),
+            // The clocks skip two hours there.
+            ("* * 1,2 * * *", "Antarctica/Troll", "2026-03-29T23:00:00Z"),
+            ("0 0 * 2 5#5", "UTC", "2036-02-29T00:00:00Z"),
+        ] {
+            assert_eq!(
+                cron(expression, timezone).next_after(now),
+                Some(at(next)),
+                "{expression}"
+            );
         }
     }
 }
