@@ -19,6 +19,8 @@ pub mod rate;
 mod request;
 mod serving;
 pub mod websocket;
+#[doc(hidden)]
+pub mod workers;
 
 pub use self::request::body;
 pub use self::request::params;

@@ -60,7 +60,7 @@ pub use self::{
 };
 use crate::{
     consensus::{Consensus, SharedRead},
-    http::{Code, Problem, proxy::IdleTimer, semantics},
+    http::{Code, Problem, proxy::IdleTimer, semantics, workers::Workers},
     hub::Hub,
     model::{Agent, Cidr, Expose, ExposeAffinity, ExposeProtocol, GatewayAddress, GatewayHosts},
     oidc::Verifier,
@@ -318,7 +318,20 @@ impl Call {
         }
     }
 
+    /// Moves a call off the gateway's threads if its body is large, and may have to be parsed or hashed.
     async fn dispatch(&self, request: Request) -> Result<Response, Problem> {
+        // Not the API's pool, because these callers may be anonymous.
+        static WORKERS: Workers = Workers::new("gateway-bodies");
+        if matches!(self.expose.protocol, ExposeProtocol::Http) || crate::http::body::is_small(request.body())
+        {
+            return self.by_protocol(request).await;
+        }
+        let call = self.clone();
+        let handler = async move { call.by_protocol(request).await.into_response() };
+        Ok(WORKERS.run(handler.in_current_span().boxed()).await)
+    }
+
+    async fn by_protocol(&self, request: Request) -> Result<Response, Problem> {
         match self.expose.protocol {
             ExposeProtocol::Http => self.http(request).await,
             ExposeProtocol::Mcp | ExposeProtocol::McpStdio => Box::pin(mcp::serve(self, request)).await,

@@ -6,7 +6,7 @@ use axum::{
     Router,
     extract::Request,
     handler::Handler,
-    http::{StatusCode, Uri},
+    http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
 use futures::future::BoxFuture;
@@ -27,7 +27,10 @@ use crate::{
         released::Release,
         routes,
     },
-    http::{self, Code, Limits, Listener, Problem, Serve, Transport, proxy::Relayed, semantics},
+    http::{
+        self, Code, Limits, Listener, Problem, Serve, Transport, body, proxy::Relayed, semantics,
+        workers::Workers,
+    },
     oidc::Verifier,
 };
 
@@ -90,19 +93,44 @@ struct Api {
     refusals: audit::DenialLog,
 }
 
+/// Runs the handlers, apart from Raft and the runners' sessions.
+static WORKERS: Workers = Workers::new("api");
+
+/// Whether a request needs so little processor time that it is not worth moving to [`WORKERS`]. Probes must not queue there.
+fn is_light(request: &Request) -> bool {
+    match request.uri().path() {
+        "/livez" | "/readyz" => true,
+        "/api/v1/hub/send" | "/api/v1/hub/batch" | "/api/v1/hub/request" => {
+            request.method() == Method::POST && body::is_small(request.body())
+        }
+        _ => false,
+    }
+}
+
 impl Api {
-    /// The router's answer, in a form that the client can parse.
-    async fn routed(&self, mut request: Request) -> Response {
+    async fn dispatch(&self, request: Request) -> Response {
+        let is_light = is_light(&request);
+        let handler: BoxFuture<'static, Response> =
+            Box::pin(Self::routed(self.app.clone(), self.router.clone(), request));
+        if is_light {
+            handler.await
+        } else {
+            WORKERS.run(handler).await
+        }
+    }
+
+    /// The router's response, in a form that the client can parse.
+    async fn routed(app: App, router: Router, mut request: Request) -> Response {
         let mut released = None;
         if let Some(release) = Release::of(&request) {
             request.extensions_mut().insert(release);
             released = Some((release, request.method().clone(), request.uri().clone()));
         }
         let span = tracing::debug_span!("request", method = %request.method(), path = request.uri().path());
-        let response = http::routed(&self.router, request).instrument(span.clone()).await;
+        let response = http::routed(&router, request).instrument(span.clone()).await;
         tracing::debug!(parent: &span, status = response.status().as_u16(), "answered a request");
         match released {
-            Some((release, method, uri)) => release.adapt(&self.app, &method, uri.path(), response).await,
+            Some((release, method, uri)) => release.adapt(&app, &method, uri.path(), response).await,
             None => response,
         }
     }
@@ -126,7 +154,7 @@ impl Serve for Api {
             (Ok(()), Some(preflight)) => preflight,
             (Ok(()), None) => match values::at_once(&self.app, request).await {
                 Ok(response) => response,
-                Err(request) => Box::pin(self.routed(request)).await,
+                Err(request) => Box::pin(self.dispatch(request)).await,
             },
         };
         if response.extensions().get::<Relayed>().is_none() {

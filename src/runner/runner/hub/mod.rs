@@ -26,7 +26,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     http::{
-        Body, Code, Problem, Request, Response, body,
+        Body, Code, Problem, Request, Response, body, header,
         messages::{HubVerb, MAX_BODY_BYTES, WAIT, advise_on_size},
         params::Params,
         quota::Quota,
@@ -40,6 +40,7 @@ use crate::{
         },
     },
     rate_limit::{RateLimit, TokenBucket},
+    task::run_blocking,
 };
 
 const PATH: &str = "/v1/hub/";
@@ -186,9 +187,21 @@ impl AgentHub {
         let json = body::read(headers, body, MAX_BODY_BYTES, WAIT, &mut room)
             .await
             .map_err(advise_on_size)?;
-        let mut call = verb.call(headers, &params, &json)?;
-        drop(json);
-        call.check()?;
+        let is_small = json.len() <= body::SMALL_BYTES;
+        let parse = move |headers: &header::HeaderMap| -> Result<HubCall, Problem> {
+            let mut call = verb.call(headers, &params, &json)?;
+            drop(json);
+            call.check()?;
+            Ok(call)
+        };
+        let call = if is_small {
+            parse(headers)?
+        } else {
+            // The runtime's few threads also send the heartbeats.
+            let headers = headers.clone();
+            let parsed = run_blocking(move || parse(&headers)).await;
+            parsed.map_err(|_| Problem::new(Code::Stopping, "the runner is stopping"))??
+        };
         if matches!(&call, HubCall::Settle(..) | HubCall::Commit(_))
             || matches!(&call, HubCall::Receive(fetch, _) if !fetch.ack.is_empty())
         {
