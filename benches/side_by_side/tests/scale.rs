@@ -11,7 +11,7 @@ fn twenty_sessions_outlive_a_follower_and_their_agents_are_measured() {
     let data = dir.path().join("data");
     let ended = Command::new(env!("CARGO_BIN_EXE_quorate-bench"))
         .args(["scale", "--sessions", "20", "--idle", "2"])
-        .args(["--only", "idle,follower,deploy,recovery,million"])
+        .args(["--only", "idle,follower,reopen,deploy,recovery,million"])
         .args(["--replicas", "60", "--singles", "3", "--agents", "50"])
         .args(["--running", "10", "--crowded", "--at-least-once"])
         .arg("--dir")
@@ -36,6 +36,7 @@ fn twenty_sessions_outlive_a_follower_and_their_agents_are_measured() {
     assert!(bytes > 0.0, "followers sent digests: {figures}");
     assert_eq!(figures["kills"][0]["victim"], "follower", "{figures}");
     assert_eq!(figures["reopened"][0]["confirmed"]["count"], 20, "{figures}");
+    assert_eq!(figures["reopened"][2]["confirmed"]["count"], 20, "{figures}");
     agents_were_measured(&figures);
     assert_eq!(
         std::fs::read_dir(&data).unwrap().count(),

@@ -25,7 +25,8 @@
 //! - A heartbeat is acknowledged only after the leader has recorded it for failure detection and a quorum has confirmed
 //!   the leader, and only if it comes from the runner process that is recorded in the leader's state.
 //! - A session's first placement list comes from a state in which the session is open. When many sessions open together, their
-//!   first lists are sent in turn, and heartbeats are acknowledged meanwhile.
+//!   first lists are sent in turn, and heartbeats are acknowledged meanwhile. A runner that only reconnects then renews its lease
+//!   before any of its placements is looked up.
 //! - A container has one session with one manager. A later session, with any manager, closes the earlier one.
 //!   `state` decides which runner process may open a session.
 //! - A client without a certificate may send one request of at most 64 KiB, within 5 seconds of connecting. It receives one
@@ -123,6 +124,8 @@ struct Core {
     keyring: Arc<Keyring>,
     roster: Arc<SessionRegistry>,
     heartbeats: Heartbeats,
+    /// Limits the `Connect` commands that this manager has proposed but not applied yet.
+    openings: Semaphore,
     /// Paces the comparison of hellos with the state. It has the larger share, because an opening has a deadline.
     hellos: Pacer,
     first_lists: Pacer,
@@ -187,8 +190,9 @@ impl SessionServer {
             keyring,
             roster,
             heartbeats: Heartbeats::default(),
+            openings: Semaphore::new(connection::open::OPENINGS),
             hellos: Pacer::new(70),
-            first_lists: Pacer::new(30),
+            first_lists: Pacer::new(40),
             reports: ReportWindow::default(),
             complaints: Complaints::default(),
             allowances: RunnerLimitsTable::default(),

@@ -364,14 +364,13 @@ impl Runner {
         identity: &Identity,
         shutdown: &CancellationToken,
     ) -> Result<(), SessionError> {
-        let address = self.managers.current().to_owned();
         let session = tokio::select! {
             session = Session::open(self, identity) => session?,
             () = shutdown.cancelled() => return Ok(()),
         };
         // Not before: managers may not want what an earlier start kept (see `may_join_anew`).
         access::token::forget(config);
-        tracing::info!(manager = %address, container = %identity.container, "the session is open");
+        tracing::info!(manager = %session.address, container = %identity.container, "the session is open");
         session.serve(shutdown).await
     }
 

@@ -66,12 +66,13 @@ pub async fn run(options: &Options) -> Result<()> {
     if options.needs_runners() {
         make_room(options.sessions)?;
     }
-    // A join and an attachment where there are runners; two steps for each kill.
+    // A join and an attachment where there are runners; two steps for each kill, and for `reopen`.
     let kills = [Measure::Follower, Measure::Leader];
     let kills = kills.iter().filter(|kill| options.has(**kill));
     let steps = 2 * usize::from(options.needs_runners())
         + options.measures().count()
         + kills.count()
+        + usize::from(options.has(Measure::Reopen))
         + usize::from(options.agents.beside.is_some());
     let progress = Progress::new(steps as u64);
     progress.doing("three managers start".to_owned());
@@ -115,6 +116,11 @@ async fn measure(
                 };
                 report.kills.push(kill::run(stage, victim, progress).await?);
                 report.reopened.push(stage.reopen(progress).await?);
+            }
+            Measure::Reopen => {
+                for _ in 0..2 {
+                    report.reopened.push(stage.reopen(progress).await?);
+                }
             }
             Measure::Silence | Measure::Closed => {
                 let silence = silence::run(stage, measure, options, progress).await?;

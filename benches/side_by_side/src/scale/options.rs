@@ -33,6 +33,8 @@ const DYING: usize = 50;
 ///   follower  a manager that does not lead is killed (SIGKILL) → its sessions are open
 ///             elsewhere
 ///   leader    the same with the leader; after each, all sessions are closed at once → open
+///   reopen    only that, twice, with the number of lapsed leases. It is measured only
+///             where --only names it
 ///   silence   some containers say nothing more → suspect, lost and fenced at a follower's API
 ///   closed    some containers close their connections and stay away → the same
 ///   deploy    many replicas are deployed → assigned to runners → running at a follower's
@@ -106,6 +108,7 @@ pub enum Measure {
     Idle,
     Follower,
     Leader,
+    Reopen,
     Silence,
     Closed,
     Deploy,
@@ -115,7 +118,7 @@ pub enum Measure {
 }
 
 impl Measure {
-    /// All but `million`, in their order.
+    /// All but `reopen` and `million`, in their order.
     const USUAL: [Self; 8] = [
         Self::Idle,
         Self::Follower,
@@ -157,10 +160,15 @@ impl Options {
     /// # Errors
     /// So many containers are to die that their replicas would never run again, or a measure needs a cluster without agents.
     pub fn check(&self) -> anyhow::Result<()> {
-        let of_sessions = |measure| matches!(measure, Measure::Idle | Measure::Follower | Measure::Leader);
+        let of_sessions = |measure| {
+            matches!(
+                measure,
+                Measure::Idle | Measure::Follower | Measure::Leader | Measure::Reopen
+            )
+        };
         ensure!(
             self.agents.beside.is_none() || self.measures().all(of_sessions),
-            "--beside needs --only with idle, follower or leader"
+            "--beside needs --only with idle, follower, leader or reopen"
         );
         let (dying, sessions) = (self.dying(), self.sessions);
         let liveness = ManagerConfig::default().liveness;

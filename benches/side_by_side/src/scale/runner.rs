@@ -210,7 +210,7 @@ impl Runner {
     }
 
     async fn open(&mut self, slot: &SharedRecord) -> Result<Link, Failure> {
-        let mut link = Link::open(self.tour.current(), self.tls.clone(), &self.access.meter).await?;
+        let mut link = Link::open_hedged(&mut self.tour, &self.tls, &self.access.meter).await?;
         self.start.session += 1;
         let mut reports = self.placements.begin_session();
         let others = reports.split_off(reports.len().min(LIST_PART));

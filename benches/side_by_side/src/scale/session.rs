@@ -7,7 +7,7 @@ use std::{
 
 use quorate::{
     model::session::{FromManager, FromRunner, MAX_FRAME_BYTES, PlacementReport},
-    runner::pace::{ANSWER, DIAL, WRITE},
+    runner::pace::{ANSWER, DIAL, Tour, WRITE, dial_hedged},
     security,
     wire::{FramedReader, FramedWriter, WireError},
 };
@@ -100,6 +100,26 @@ impl Link {
     /// # Errors
     /// [`Failure`].
     pub async fn open(address: &str, tls: Arc<ClientConfig>, meter: &Arc<Meter>) -> Result<Self, Failure> {
+        let connected = timeout(DIAL, Self::connect(address.to_owned(), tls, meter)).await;
+        connected.map_err(|_| Failure::Slow("slow to connect"))?
+    }
+
+    /// Connects for a session, as a runner does.
+    ///
+    /// # Errors
+    /// [`Failure`].
+    pub async fn open_hedged(
+        tour: &mut Tour,
+        tls: &Arc<ClientConfig>,
+        meter: &Arc<Meter>,
+    ) -> Result<Self, Failure> {
+        let attempt = |address: String| Self::connect(address, tls.clone(), meter);
+        let (address, result) = dial_hedged(tour.current(), tour.all(), attempt).await;
+        tour.turn_to(&address);
+        result.ok_or(Failure::Slow("slow to connect"))?
+    }
+
+    async fn connect(address: String, tls: Arc<ClientConfig>, meter: &Arc<Meter>) -> Result<Self, Failure> {
         let connect = async {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
@@ -110,10 +130,7 @@ impl Link {
             task.spawn_on(handshake, HANDSHAKES.handle());
             task.join_next().await.ok_or(io::ErrorKind::Interrupted)??
         };
-        let stream = timeout(DIAL, connect)
-            .await
-            .map_err(|_| Failure::Slow("slow to connect"))?;
-        let (read, write) = split(stream.map_err(Failure::Dial)?);
+        let (read, write) = split(connect.await.map_err(Failure::Dial)?);
         Ok(Self {
             reader: FramedReader::new(read, MAX_FRAME_BYTES),
             writer: FramedWriter::new(write, MAX_FRAME_BYTES),

@@ -8,6 +8,7 @@ use std::{
 };
 
 use futures::stream::{StreamExt as _, poll_fn, select_all};
+use nix::sys::socket::{Backlog, listen};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -106,6 +107,14 @@ fn bounds(most: usize) -> Bounds {
     }
 }
 
+/// Lengthens a listener's queue from tokio's 128 connections to the system's limit, `net.core.somaxconn`. The kernel drops the
+/// connections that do not fit, and their runners would spend seconds of their leases waiting for TCP's retransmissions.
+fn lengthen_queue(listener: &TcpListener) {
+    if let Err(error) = listen(listener, Backlog::MAXALLOWABLE) {
+        warn!(%error, "cannot lengthen the connection queue of the session port");
+    }
+}
+
 /// Accepts connections until the shutdown.
 pub(in crate::session) async fn run(
     listeners: Vec<TcpListener>,
@@ -114,6 +123,7 @@ pub(in crate::session) async fn run(
     most: usize,
     tasks: TaskTracker,
 ) {
+    listeners.iter().for_each(lengthen_queue);
     let (per_second, at_once) = NEWCOMERS;
     let port = Arc::new(Port {
         acceptor,

@@ -14,11 +14,20 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 use tracing::Instrument;
 
-use super::{accept::complain, channel::Channel, outbox::Waiting, registry::Handle, serve::Session};
+use super::{
+    accept::complain,
+    channel::Channel,
+    outbox::Waiting,
+    registry::Handle,
+    serve::{HelloReports, Session},
+};
 use crate::{
     command::{Command, ContainerCommand, Outcome, Rejection},
     consensus::ReadError,
-    model::{ContainerId, KeyFingerprint, Revision, session::Hello},
+    model::{
+        ContainerId, KeyFingerprint, Revision,
+        session::{Hello, LIST_PART, PlacementReport},
+    },
     security::{Fingerprint, PeerIdentity},
     session::{
         Core, Refusal,
@@ -32,8 +41,12 @@ use crate::{
     task::SpawnBoxed,
 };
 
-/// For all of it. A runner waits a little longer.
-const OPENING: Duration = Duration::from_secs(5);
+/// The timeout for opening a session. A runner waits a little longer.
+pub(super) const OPENING: Duration = Duration::from_secs(5);
+
+/// The sessions that a manager registers at a time. So runners are admitted as fast as it applies their entries, and the log never
+/// has a backlog of them that would time out and be proposed again.
+pub(in crate::session) const OPENINGS: usize = 256;
 
 /// The parameters with which a session was opened.
 #[derive(Debug, Clone, Copy)]
@@ -136,7 +149,7 @@ async fn open(
     address: SocketAddr,
     hello: Hello,
     deadline: Instant,
-) -> Result<(Revision, Revision, Reports), Refusal> {
+) -> Result<(Revision, Revision, HelloReports), Refusal> {
     let boot = hello.boot;
     // First of all: who is not known must not take a session's place.
     recognize(core, author, id, identity).await?;
@@ -154,6 +167,13 @@ async fn open(
         start: hello.start,
         as_of: core.consensus.objects().revision(),
     });
+    // The semaphore is never closed.
+    let slot = core.openings.acquire().await;
+    let resumes = core
+        .consensus
+        .objects()
+        .container(id)
+        .is_some_and(|known| known.holds(boot));
     let reply = author.insist(&connect).await;
     let opened = reply.revision;
     match reply.result {
@@ -172,6 +192,13 @@ async fn open(
     let late = |error: ReadError| Refusal::for_now(error.to_string());
     // This state has every placement that the runner received before it asked for this session.
     core.consensus.at_least(known, deadline).await.map_err(late)?;
+    drop(slot);
+    if resumes && may_check_later(core, &hello.placements) {
+        let start = desired::standing(&core.consensus.objects(), id, boot, opened)?
+            .starts
+            .number;
+        return Ok((opened, start, HelloReports::Unchecked(hello.placements)));
+    }
     let (mut placements, held) = {
         let _turn = core.hellos.turn().await;
         let state = core.consensus.state();
@@ -200,7 +227,15 @@ async fn open(
     drop(permit);
     let state = core.consensus.at_least(known, deadline).await.map_err(late)?;
     let container = desired::standing(&state, id, boot, opened)?;
-    Ok((opened, container.starts.number, deferred))
+    Ok((opened, container.starts.number, HelloReports::Checked(deferred)))
+}
+
+/// Whether the comparison of a hello with the state can wait until the first list, so that the runner renews its lease first.
+/// The result of a job cannot wait, because the runner may be about to leave.
+fn may_check_later(core: &Core, reports: &[PlacementReport]) -> bool {
+    core.first_lists.is_busy()
+        && reports.len() <= LIST_PART
+        && !reports.iter().any(|one| one.state.is_terminal())
 }
 
 /// That the runner is the one that has joined. A certificate is not enough: the CA's key may be in other hands.

@@ -60,9 +60,14 @@ impl Pacer {
         }
     }
 
+    /// Whether a new turn would have to wait for another one.
+    pub(in crate::session) fn is_busy(&self) -> bool {
+        self.budget.try_lock().is_err()
+    }
+
     /// Delays the next turn in favour of more urgent work. It has no effect on an idle pacer.
     pub(in crate::session) fn give_way(&self) {
-        if self.budget.try_lock().is_err() {
+        if self.is_busy() {
             self.gives_way.store(true, Ordering::Relaxed);
         }
     }

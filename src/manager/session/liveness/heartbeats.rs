@@ -8,7 +8,10 @@
 use std::{
     collections::HashMap,
     mem,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -25,6 +28,9 @@ use crate::{
 
 /// Between digests. A heartbeat after a quiet time goes at once.
 const PERIOD: Duration = Duration::from_millis(500);
+
+/// The same after [`Heartbeats::hurry`].
+const URGENT_PERIOD: Duration = Duration::from_millis(100);
 
 /// Digests under way at most. They are as many as are sent while one waits for its answer, so that none is held back.
 const IN_FLIGHT: usize = 5;
@@ -44,6 +50,8 @@ struct Beat {
 pub(in crate::session) struct Heartbeats {
     waiting: Mutex<HashMap<ContainerId, Beat>>,
     arrived: Notify,
+    is_urgent: AtomicBool,
+    hurried: Notify,
 }
 
 impl Heartbeats {
@@ -64,19 +72,32 @@ impl Heartbeats {
         self.arrived.notify_one();
     }
 
+    /// Sends the next digest early, for a runner that has spent part of its lease on reconnecting.
+    pub(in crate::session) fn hurry(&self) {
+        if !self.is_urgent.swap(true, Ordering::Relaxed) {
+            self.hurried.notify_one();
+        }
+    }
+
     /// Sends digests for ever. `send` gives the leader's word on one that was counted and confirmed.
     pub(in crate::session) async fn run<F>(&self, send: impl Fn(Vec<DigestEntry>) -> F)
     where
         F: Future<Output = Option<HeartbeatBatchAck>> + Send + 'static,
     {
         let mut under_way = JoinSet::new();
-        let mut next = Instant::now();
+        let mut last: Option<Instant> = None;
         loop {
             let ready = !self.lock().is_empty();
+            // A leader that has yet to answer gets no additional digests.
+            let is_urgent = self.is_urgent.load(Ordering::Relaxed) && under_way.is_empty();
+            let period = if is_urgent { URGENT_PERIOD } else { PERIOD };
+            let next = last.map_or_else(Instant::now, |last| last + period);
             tokio::select! {
+                () = self.hurried.notified() => {}
                 () = self.arrived.notified(), if !ready => {}
                 () = sleep_until(next), if ready && under_way.len() < IN_FLIGHT => {
-                    next = Instant::now() + PERIOD;
+                    last = Some(Instant::now());
+                    self.is_urgent.store(false, Ordering::Relaxed);
                     let beats = mem::take(&mut *self.lock());
                     let heartbeats = beats.values().map(|b| (b.session.container, b.session.boot, b.seq));
                     let sent = send(heartbeats.collect());
@@ -260,5 +281,20 @@ mod tests {
         heartbeats.beat(&second, 700);
         heartbeats.beat(&third, 1);
         assert_eq!(digests.recv().await.unwrap().0, [(third.container, 11, 1)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_urgent_digest_is_early_unless_the_leader_is_slow() {
+        let (heartbeats, mut digests) = start();
+        heartbeats.beat(&session(1), 1);
+        digests.recv().await.unwrap().1.send(true).unwrap();
+        let mut unanswered = Vec::new();
+        for (container, period) in [(2, URGENT_PERIOD), (3, PERIOD)] {
+            let began = Instant::now();
+            heartbeats.beat(&session(container), 1);
+            heartbeats.hurry();
+            unanswered.push(digests.recv().await.unwrap());
+            assert_eq!(began.elapsed(), period);
+        }
     }
 }

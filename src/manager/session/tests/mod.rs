@@ -102,7 +102,10 @@ impl Bench {
     async fn start_with(founded: bool) -> Self {
         security::install_crypto();
         let ca = Arc::new(Ca::generate("test").unwrap());
-        let dir = TempDir::new().unwrap();
+        Self::start_in(TempDir::new().unwrap(), ca, founded).await
+    }
+
+    async fn start_in(dir: TempDir, ca: Arc<Ca>, founded: bool) -> Self {
         let counted = Arc::new(Mutex::new(Vec::new()));
         let counting = counted.clone();
         let me = PeerInfo {

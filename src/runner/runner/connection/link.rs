@@ -10,12 +10,15 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::pace::{ANSWER, DIAL, WRITE};
+use super::pace::{ANSWER, DIAL, WRITE, dial_hedged};
 use crate::{
     dns,
     model::session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, spoken},
     runner::{
-        access::{ca_cross_check::CaCrossCheck, identity::Identity},
+        access::{
+            ca_cross_check::CaCrossCheck,
+            identity::{Identity, Managers},
+        },
         error::SessionError,
     },
     security::{self, JoinToken, KeyRequest, SecurityError, Trust},
@@ -38,6 +41,20 @@ impl Link {
     pub(in crate::runner) async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Self, SessionError> {
         let stream = dial(address, tls).await?;
         Ok(Self::over(stream))
+    }
+
+    /// Connects to the current manager or, if that one is slow, to the next, which then becomes the current one.
+    pub(super) async fn open_hedged(
+        managers: &mut Managers,
+        tls: &Arc<ClientConfig>,
+    ) -> Result<Self, SessionError> {
+        let attempt = |address: String| connect(address, tls.clone());
+        let (address, result) = dial_hedged(managers.current(), managers.all(), attempt).await;
+        if address != managers.current() {
+            slow_to_accept().complain(managers.current());
+            managers.turn_to(&address);
+        }
+        result.ok_or_else(slow_to_accept)?.map(Self::over)
     }
 
     fn over(stream: TlsStream<TcpStream>) -> Self {
@@ -110,29 +127,34 @@ pub(in crate::runner) async fn dial(
     address: &str,
     tls: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, SessionError> {
-    let connect = async {
-        let stream = dns::connect(address).await?;
+    let connected = timeout(DIAL, connect(address.to_owned(), tls)).await;
+    connected.map_err(|_| slow_to_accept())?
+}
+
+fn slow_to_accept() -> SessionError {
+    SessionError::Silent {
+        what: "accept the connection",
+        after: DIAL,
+    }
+}
+
+async fn connect(address: String, tls: Arc<ClientConfig>) -> Result<TlsStream<TcpStream>, SessionError> {
+    let connecting = async {
+        let stream = dns::connect(&address).await?;
         wire::lasting(&stream)?;
         TlsConnector::from(tls)
             .connect(security::manager_name(), stream)
             .await
     };
-    let silent = SessionError::Silent {
-        what: "accept the connection",
-        after: DIAL,
-    };
-    timeout(DIAL, connect)
-        .await
-        .map_err(|_| silent)?
-        .map_err(|error| {
-            if security::out_of_date(&error) {
-                SessionError::Date(error)
-            } else if security::is_untrusted(&error) {
-                SessionError::OtherCa(error)
-            } else {
-                SessionError::Dial(error)
-            }
-        })
+    connecting.await.map_err(|error| {
+        if security::out_of_date(&error) {
+            SessionError::Date(error)
+        } else if security::is_untrusted(&error) {
+            SessionError::OtherCa(error)
+        } else {
+            SessionError::Dial(error)
+        }
+    })
 }
 
 /// The runner's pending certificate signing request. It is reused until a response arrives. Managers respond to a repeated

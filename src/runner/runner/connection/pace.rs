@@ -3,10 +3,10 @@
 //! Numbers and decisions only, so that a program which stands in for thousands of runners, as the
 //! measurement of scale does, keeps the pace of real ones: what is measured is then what they do.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use rand::seq::SliceRandom;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::backoff::Backoff;
 
@@ -40,6 +40,33 @@ pub const UNANSWERED: Duration = Duration::from_secs(1);
 /// The time until the next heartbeat.
 pub fn next_heartbeat() -> Duration {
     HEARTBEAT.mul_f64(rand::random_range(0.9..1.1))
+}
+
+/// Connects to the `current` manager, and after [`DIAL`] also to the next one of `all`. Returns the manager that connected first or
+/// failed last, and its result, which is `None` after a timeout.
+///
+/// A runner cannot tell a frozen manager from one with a long queue of handshakes. If it gave up its place in that queue, it would
+/// start again at the end of another, and the work that was done for it would be lost.
+#[doc(hidden)]
+pub async fn dial_hedged<T, E, F>(
+    current: &str,
+    all: &[String],
+    dial: impl Fn(String) -> F,
+) -> (String, Option<Result<T, E>>)
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let mut first = pin!(dial(current.to_owned()));
+    if let Ok(result) = timeout(DIAL, &mut first).await {
+        return (current.to_owned(), Some(result));
+    }
+    let at = all.iter().position(|known| known == current);
+    let next = at.map_or(current, |at| all[(at + 1) % all.len()].as_str());
+    tokio::select! {
+        biased;
+        Ok(connection) = first => (current.to_owned(), Some(Ok(connection))),
+        result = timeout(DIAL, dial(next.to_owned())) => (next.to_owned(), result.ok()),
+    }
 }
 
 /// The managers that are known, the one to use, and when to try the next one.
@@ -211,5 +238,30 @@ mod tests {
         assert_eq!(tour.failed(Duration::ZERO), None);
         assert!(tour.failed(Duration::ZERO).is_some());
         assert_eq!(tour.current(), "a:1");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_connection_keeps_its_place_while_the_next_manager_is_tried() {
+        let all = ["next".to_owned(), "first".to_owned()];
+        let (ok, failed) = (Ok::<(), ()>(()), Err(()));
+        // Each manager's seconds and result, and then the outcome.
+        for (first, next, expected) in [
+            ((2, ok), (0, ok), ("first", 2, Some(ok))),
+            ((0, failed), (0, ok), ("first", 0, Some(failed))),
+            ((4, ok), (4, ok), ("first", 4, Some(ok))),
+            ((60, ok), (0, ok), ("next", 3, Some(ok))),
+            ((60, ok), (0, failed), ("next", 3, Some(failed))),
+            ((4, failed), (2, ok), ("next", 5, Some(ok))),
+            ((60, ok), (60, ok), ("next", 6, None)),
+        ] {
+            let dial = |address: String| async move {
+                let (seconds, result) = if address == "first" { first } else { next };
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                result
+            };
+            let began = Instant::now();
+            let (address, result) = dial_hedged("first", &all, dial).await;
+            assert_eq!((address.as_str(), began.elapsed().as_secs(), result), expected);
+        }
     }
 }

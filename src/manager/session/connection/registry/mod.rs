@@ -184,7 +184,7 @@ impl Handle {
 
     /// Whether what the state says of the container may have changed since the last call.
     pub(super) fn take_changed(&self) -> bool {
-        self.changed.swap(false, Ordering::AcqRel)
+        self.changed.swap(false, Ordering::SeqCst)
     }
 
     /// The manager that the runner is to be told of now.
@@ -215,7 +215,12 @@ impl Handle {
     fn look(&self, state: &State) -> bool {
         // Held for a comparison only.
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.as_ref().is_some_and(|s| s.holds(state, self.container)) {
+        // A session that has been woken but has not read its list yet, such as one that waits for its first, will read a later state.
+        let is_due = self.changed.load(Ordering::SeqCst);
+        if seen
+            .as_ref()
+            .is_some_and(|s| is_due || s.holds(state, self.container))
+        {
             return false;
         }
         *seen = Some(LastState::of(state, self.container));

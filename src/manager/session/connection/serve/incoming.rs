@@ -61,6 +61,9 @@ impl Session<'_> {
             FromRunner::Heartbeat { seq, .. } => {
                 self.core.roster.note_heartbeat();
                 self.core.heartbeats.beat(&self.handle, seq);
+                if self.acknowledged == 0 {
+                    self.core.heartbeats.hurry();
+                }
                 Ok(())
             }
             FromRunner::Report(report) => self.report(report),

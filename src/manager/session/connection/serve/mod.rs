@@ -5,6 +5,7 @@
 //! wait for each other.
 
 mod incoming;
+mod resume;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -14,13 +15,14 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+pub(super) use self::resume::HelloReports;
 use super::{
     channel::Channel, end::SessionEnd, open::SessionParams, outbox::Outbox, pacer::Turn, registry::Handle,
 };
 use crate::{
     command::Rejection,
     model::{
-        session::{DETACHED_VERSION, FromManager},
+        session::{DETACHED_VERSION, FromManager, PlacementReport},
         whole_millis,
     },
     session::{
@@ -61,6 +63,8 @@ pub(in crate::session) struct Session<'a> {
     terms: SessionParams,
     channel: Channel,
     reports: Outbox<Reports>,
+    /// The hello's reports, until they are compared with the state.
+    unchecked: Option<Vec<PlacementReport>>,
     assessed: Outbox<PendingHostInfo>,
     rivalry: Outbox<TakeoverCheck>,
     certified: Outbox<CertificateRenewal>,
@@ -89,8 +93,12 @@ impl<'a> Session<'a> {
         author: RunnerProposer,
         terms: SessionParams,
         channel: Channel,
-        deferred: Reports,
+        reports: HelloReports,
     ) -> Self {
+        let (deferred, unchecked) = match reports {
+            HelloReports::Checked(deferred) => (deferred, None),
+            HelloReports::Unchecked(all) => (Reports::default(), Some(all)),
+        };
         Self {
             core,
             handle,
@@ -100,6 +108,7 @@ impl<'a> Session<'a> {
             terms,
             channel,
             reports: Outbox::new(deferred),
+            unchecked,
             assessed: Outbox::default(),
             rivalry: Outbox::default(),
             certified: Outbox::default(),
@@ -135,6 +144,15 @@ impl<'a> Session<'a> {
         let mut queued = pin!(core.first_lists.turn().fuse());
         let mut turn = queued.as_mut().now_or_never();
         loop {
+            if turn.is_some() {
+                let abandoned = self.check_hello();
+                if !abandoned.is_empty() {
+                    // Other sessions must not wait for the log entry.
+                    drop(turn.take());
+                    self.renew_abandoned(&abandoned).await?;
+                    queued.set(core.first_lists.turn().fuse());
+                }
+            }
             self.refresh(turn.take())?;
             let stuck_at = self.stuck_at();
             let deaf_until = self.deaf_until.filter(|until| *until > Instant::now());

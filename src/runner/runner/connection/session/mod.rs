@@ -69,8 +69,8 @@ pub(in crate::runner) struct Session<'a> {
     has_telemetry: bool,
     arriving: IncomingList,
     renewal: Renewal,
-    /// Of the manager, for a second connection.
-    address: String,
+    /// The manager's address.
+    pub address: String,
     tls: Arc<ClientConfig>,
     /// Tries a manager that is to be preferred, and gives its address if it is reached.
     preferred: JoinSet<Option<String>>,
@@ -86,8 +86,8 @@ impl<'a> Session<'a> {
     ) -> Result<Self, SessionError> {
         let tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
         let request = identity.leaf.renewal()?;
+        let mut link = Link::open_hedged(&mut runner.managers, &tls).await?;
         let address = runner.managers.current().to_owned();
-        let mut link = Link::open(&address, tls.clone()).await?;
         let mut reports = runner.reports.watch();
         let mut told = SentReports::default();
         let placements = told.next(&reports.borrow_and_update(), LIST_PART);
