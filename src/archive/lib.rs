@@ -16,5 +16,5 @@ pub mod backup_store;
 pub mod save_format;
 
 use quorate_model::model;
-use quorate_runtime::{config, dns, machine, task};
+use quorate_runtime::{backoff, config, dns, machine, task};
 use quorate_security::security;

@@ -19,5 +19,5 @@ mod terminal;
 use quorate_archive::{archive, backup_store};
 use quorate_client::client;
 use quorate_model::model;
-use quorate_runtime::{config, dns};
+use quorate_runtime::{backoff, config, dns};
 use quorate_security::security;

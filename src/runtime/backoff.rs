@@ -4,7 +4,27 @@
 //! between zero and that maximum, so that clients that failed together do not retry together. [`Backoff::next_max_delay`] has
 //! no jitter: use it for a single client, or when the delay is shown to a user.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+use jiff::fmt::rfc2822::DateTimeParser;
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+
+/// The delay that a response asks for, [in seconds or as a date](https://www.rfc-editor.org/rfc/rfc9110#section-10.2.3).
+/// The caller must limit it.
+#[doc(hidden)]
+pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse::<u64>() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(
+        SystemTime::try_from(date)
+            .ok()?
+            .duration_since(now)
+            .unwrap_or_default(),
+    )
+}
 
 /// Counts failures and computes the delay before the next attempt.
 #[derive(Debug, Clone)]

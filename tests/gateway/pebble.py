@@ -115,6 +115,8 @@ class Relay(ThreadingHTTPServer):
         self.to_lose: set[str] = set()
         # The ACME error that new orders get.
         self.refusal: str | None = None
+        # The status, detail and `Retry-After` of a `rateLimited` error for each of the next new orders.
+        self.limits: list[tuple[int, str, int]] = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def close(self) -> None:
@@ -132,6 +134,10 @@ class Relayed(BaseHTTPRequestHandler):
         relay, kind = self.server, self.path.split("/")[1]
         relay.seen.append(kind)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if kind == "order-plz" and relay.limits:
+            status, detail, seconds = relay.limits.pop(0)
+            problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": detail}
+            return self.respond(status, [("Retry-After", str(seconds))], json.dumps(problem).encode())
         if kind == "order-plz" and relay.refusal:
             problem = {"type": f"urn:ietf:params:acme:error:{relay.refusal}", "detail": "refused by the test"}
             return self.respond(403, [], json.dumps(problem).encode())

@@ -237,6 +237,25 @@ class Faults(AcmeTest):
         self.cluster.cli("gateway", "renew", f"first.{DOMAIN}")
         self.served(f"second.{DOMAIN}")
 
+    def deploy_limited(self, name: str, *limit: Any) -> None:
+        self.relay.limits.append(limit)
+        self.deploy_echo(name)
+        self.addCleanup(self.cluster.cli, "agent", "rm", name, "--yes", "--wait")
+        until("the order was refused", lambda: self.certificates()[f"{name}.{DOMAIN}"]["state"] != "pending")
+
+    def test_a_short_retry_after_is_followed(self):
+        self.deploy_limited("busy", 503, "Service busy; retry later.", 3)
+        self.deploy_limited("eager", 429, "too many new orders (300) from this account in the last 3h0m0s", 12)
+        self.served(f"busy.{DOMAIN}")
+        self.served(f"eager.{DOMAIN}")
+
+    def test_a_busy_server_or_a_limit_for_one_host_holds_no_other_host(self):
+        self.deploy_limited("unlucky", 503, "Service busy; retry later.", 3600)
+        self.deploy_limited("repeated", 429, "too many certificates (5) already issued for this exact set of identifiers", 3600)
+        self.deploy_echo("other")
+        self.served(f"other.{DOMAIN}")
+        self.assertEqual(self.relay.seen.count("order-plz"), 3)
+
     def test_settings_that_the_leader_lacks_are_reported(self):
         follower = next(manager for manager in MANAGERS if manager != self.cluster.leader())
         file = self.cluster.directory / f"manager-{follower}/manager.toml"

@@ -41,6 +41,10 @@ const RECORD_ATTEMPTS: u32 = 60;
 /// The time limit for this manager to apply its own proposal.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Phrases of [Let's Encrypt's limits](https://letsencrypt.org/docs/rate-limits/) that apply to a single host. ACME has no field
+/// for the scope of a limit, so any other one is assumed to apply to the account or the domain.
+const HOST_LIMITS: [&str; 3] = ["exact set of", "failed authorizations", "temporarily prevented"];
+
 /// Orders certificates for the leader of one term.
 pub(super) struct Issuer {
     pub consensus: Consensus,
@@ -74,13 +78,31 @@ impl From<Error> for OrderError {
         let (kind, detail) = (kind_of(&problem), problem.detail.as_deref().unwrap_or_default());
         let reason = format!("the ACME server reports `{kind}` ({detail})");
         match kind {
+            // An overloaded Let's Encrypt responds with 503 and the type `rateLimited`, although no limit was reached.
+            _ if problem.status >= Some(500) => Self::transient(reason),
+            "rateLimited" if HOST_LIMITS.iter().any(|phrase| detail.contains(phrase)) => {
+                Self::host_limited(reason)
+            }
             "rateLimited" => Self::rate_limited(reason),
             "badNonce" | "serverInternal" => Self::transient(reason),
-            "connection" | "dns" | "unauthorized" | "incorrectResponse" => Self::refused(format!(
-                "{reason}; the host's DNS records must lead to the managers, and its port 80 to `gateway.http_listen`"
-            )),
-            _ => Self::refused(reason),
+            _ => Self::refused(reason + advice(kind)),
         }
+    }
+}
+
+/// The next step after one of [ACME's errors](https://www.rfc-editor.org/rfc/rfc8555#section-6.7).
+fn advice(kind: &str) -> &'static str {
+    match kind {
+        "connection" | "dns" | "tls" | "unauthorized" | "incorrectResponse" => {
+            "; the host's DNS records must lead to the managers, and its port 80 to `gateway.http_listen`"
+        }
+        "caa" => "; allow this CA in the domain's CAA records",
+        "rejectedIdentifier" | "unsupportedIdentifier" => "; use a host name that this CA accepts",
+        "invalidContact" | "unsupportedContact" => "; correct `acme.email`",
+        "externalAccountRequired" => {
+            "; external account binding is not supported, so use another `acme.directory`"
+        }
+        _ => "",
     }
 }
 

@@ -21,6 +21,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2 * 3600);
 /// The same for a host that is refused and never had a certificate. Let's Encrypt blocks a host that keeps failing more often.
 const MAX_UNPROVEN_BACKOFF: Duration = Duration::from_secs(24 * 3600);
 
+/// The same after a failure that does not count against the server's limits, so that orders resume soon after an outage.
+const MAX_TRANSIENT_BACKOFF: Duration = Duration::from_secs(600);
+
 /// The settings that orders depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
@@ -65,11 +68,15 @@ impl Settings {
         let previous = record.failure.as_ref().filter(|one| one.settings == settings);
         let earlier = previous.map_or(0, |one| one.count);
         let (seconds, longest) = match error.kind {
-            ErrorKind::Transient => (10, MAX_BACKOFF),
+            ErrorKind::Transient => (10, MAX_TRANSIENT_BACKOFF),
+            // The server has said when the limit ends. The backoff only guards against one that keeps asking for a second.
+            ErrorKind::RateLimited | ErrorKind::HostLimited if error.not_before > now => {
+                (10, MAX_TRANSIENT_BACKOFF)
+            }
             // With this pause, a host stays below Let's Encrypt's limit of five failed validations in an hour.
             ErrorKind::Refused if record.issued.is_some() => (60, MAX_BACKOFF),
             ErrorKind::Refused => (60, MAX_UNPROVEN_BACKOFF),
-            ErrorKind::RateLimited | ErrorKind::MaybeIssued => (3600, MAX_BACKOFF),
+            ErrorKind::RateLimited | ErrorKind::HostLimited | ErrorKind::MaybeIssued => (3600, MAX_BACKOFF),
         };
         let pause = Duration::from_secs(seconds).saturating_mul(4u32.saturating_pow(earlier));
         OrderFailure {
@@ -96,6 +103,7 @@ enum ErrorKind {
     Transient,
     Refused,
     RateLimited,
+    HostLimited,
     MaybeIssued,
 }
 
@@ -109,6 +117,12 @@ impl OrderError {
         Self::new(reason, ErrorKind::Refused)
     }
 
+    /// A rate limit for this host alone.
+    pub fn host_limited(reason: impl Into<String>) -> Self {
+        Self::new(reason, ErrorKind::HostLimited)
+    }
+
+    /// A rate limit that other hosts share.
     pub fn rate_limited(reason: impl Into<String>) -> Self {
         Self::new(reason, ErrorKind::RateLimited)
     }
@@ -133,7 +147,7 @@ impl OrderError {
     /// The same failure after the certificate was requested. The server may have issued it, and issues only a few for one host.
     pub fn after_request(self) -> Self {
         match self.kind {
-            ErrorKind::RateLimited => self,
+            ErrorKind::RateLimited | ErrorKind::HostLimited => self,
             _ => Self::new(self.reason, ErrorKind::MaybeIssued),
         }
     }
@@ -188,7 +202,7 @@ fn decide(declared: &[Declared], records: &Records, settings: &Settings, now: Ti
         let hosts = declared.iter().filter(|one| one.is_implicit);
         hosts.filter_map(|one| records.get_key_value(&one.host))
     };
-    // The server's limits are for the account or the domain, so they apply to the other names below it too.
+    // A limit for the account or the domain applies to the other names below it too.
     let is_limited = implicit()
         .filter_map(|(_, record)| record.failure.as_ref())
         .any(|failure| failure.is_rate_limited && settings.is_paused(failure, now));

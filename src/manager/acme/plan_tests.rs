@@ -67,6 +67,10 @@ fn pauses_grow_and_are_longest_for_a_host_that_never_had_a_certificate() {
     let (refused, new) = (|| OrderError::refused("no"), HostCertificate::default);
     assert_eq!(minutes(issued(), refused()), [1, 4, 16, 64, 120, 120, 120]);
     assert_eq!(minutes(new(), refused()), [1, 4, 16, 64, 256, 1024, 1440]);
+    assert_eq!(
+        minutes(new(), OrderError::transient("busy")),
+        [0, 0, 2, 10, 10, 10, 10]
+    );
     let lost = OrderError::transient("reset").after_request();
     assert_eq!(minutes(new(), lost), [60, 120, 120, 120, 120, 120, 120]);
 }
@@ -77,7 +81,7 @@ fn a_pause_lasts_as_long_as_the_server_asks() {
         let error = OrderError::rate_limited("no").not_before(Timestamp(asked * MINUTE));
         failed(&error).failure.unwrap().retries_at.0 / MINUTE
     };
-    assert_eq!([minutes(1), minutes(600)], [60, 600]);
+    assert_eq!([minutes(0), minutes(1), minutes(600)], [60, 1, 600]);
 }
 
 #[test]

@@ -5,17 +5,17 @@
 use std::{
     cell::Cell,
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, future::BoxFuture};
-use hyper::{HeaderMap, Request, Response, body::Body, header::RETRY_AFTER};
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use jiff::fmt::rfc2822::DateTimeParser;
+use hyper::{HeaderMap, Request, Response, body::Body};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
 use super::now;
 use crate::{
+    backoff,
     dns::Resolver,
     model::{Timestamp, error_chain},
     security::public_client,
@@ -44,16 +44,8 @@ pub(super) fn not_before() -> Timestamp {
     NOT_BEFORE.try_with(Cell::get).unwrap_or_default()
 }
 
-/// The header has a number of seconds, or a date.
 fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Timestamp> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let pause = match text.parse::<u64>() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => {
-            let date = DateTimeParser::new().parse_timestamp(text).ok()?;
-            Timestamp::from(SystemTime::try_from(date).ok()?).since(now)
-        }
-    };
+    let pause = backoff::retry_after(headers, UNIX_EPOCH + Duration::from_millis(now.0))?;
     Some(now.after(pause.min(MAX_RETRY_AFTER)))
 }
 
@@ -106,8 +98,19 @@ impl Transport {
                 return Err(Error::Other("the response is larger than 64 KiB".into()));
             }
         }
+        let status = response.status();
+        if status.is_server_error() {
+            // The status is optional in a problem document, and a load balancer sends no such document at all.
+            return Err(match serde_json::from_slice::<Problem>(&body) {
+                Ok(mut problem) => {
+                    problem.status = Some(status.as_u16());
+                    Error::Api(problem)
+                }
+                Err(_) => Error::Other(format!("it responded with {status}").into()),
+            });
+        }
         let (mut parts, ()) = Response::new(()).into_parts();
-        (parts.status, parts.headers) = (response.status(), response.headers().clone());
+        (parts.status, parts.headers) = (status, response.headers().clone());
         let body = Box::new(body.freeze());
         Ok(BytesResponse { parts, body })
     }
@@ -124,7 +127,7 @@ impl HttpClient for Transport {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderValue;
+    use hyper::header::{HeaderValue, RETRY_AFTER};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpListener,
