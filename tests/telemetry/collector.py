@@ -2,6 +2,7 @@
 
 import ssl
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -35,6 +36,8 @@ class Collector:
         self.bodies: list[bytes] = []
         self.required_headers: dict[str, str] = {}
         self.response: tuple[int, bytes] = (200, b"")
+        # Returns the status with which a body is refused, if it is.
+        self.refusal: Callable[[bytes], int | None] = lambda _: None
         # A body that replaces the response, as `text/html`.
         self.html: bytes | None = None
         self.is_awake = threading.Event()
@@ -96,6 +99,7 @@ class Handler(BaseHTTPRequestHandler):
             collector.is_awake.wait()
             return
         status, reply = collector.response
+        status = collector.refusal(body) or status
         if self.headers["Content-Type"] != "application/x-protobuf":
             status = 415
         elif any(self.headers[name] != value for name, value in collector.required_headers.items()):

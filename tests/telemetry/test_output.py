@@ -79,6 +79,30 @@ class Output(TelemetryTest):
         self.assertIn(f"{lost} lines are missing", gap.body)
         until("the gap is counted", lambda: self.metric("lost_records", "output") == lost_before + lost)
 
+    def test_a_refused_line_costs_no_line_of_another_agent(self):
+        self.collector.refusal = lambda body: 500 if b"unfit" in body else None
+        self.shell("odd", "echo unfit; step odd; echo later")
+        self.shell("even", "seq 3")
+        self.wait_until_printed("odd", "unfit")
+        self.wait_until_printed("even", "3")
+        lost = self.metric("lost_records", "output")
+        # The first batch has the lines of both.
+        self.configure(endpoint=self.collector.url, signals="output")
+        until("the loss is counted", lambda: self.metric("lost_records", "output") > lost)
+        self.step("odd")
+        self.wait_for("odd", "later")
+        self.assertEqual(self.collector.lines("even"), numbers(1, 3))
+
+    def test_temporary_errors_and_a_size_limit_lose_and_repeat_nothing(self):
+        statuses = iter([500, 502, 500])
+        for_parts = iter([None, 429])
+        self.collector.refusal = lambda body: next(statuses, None) or (413 if len(body) > 4000 else next(for_parts, None))
+        self.shell("wordy", "seq 300")
+        self.wait_until_printed("wordy", "300")
+        self.configure(endpoint=self.collector.url, signals="output")
+        self.wait_for("wordy", "300")
+        self.assertEqual(self.collector.lines("wordy"), numbers(1, 300))
+
     def test_last_lines_arrive_before_a_job_is_done_and_before_a_runner_exits(self):
         self.configure(endpoint=self.collector.url, signals="output")
         self.shell("service", "trap 'echo bye; exit' TERM; echo hello")

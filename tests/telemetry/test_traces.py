@@ -146,6 +146,15 @@ class Traces(TelemetryTest):
         self.logged("/web/outage")
         self.trace_of(sent, 1)
 
+    def test_a_refused_span_does_not_stop_later_ones(self):
+        lost = {signal: self.metric("lost_records", signal) for signal in ("traces", "access")}
+        self.collector.refusal = lambda body: 500 if b"/web/unfit" in body else None
+        self.call("/web/unfit")
+        until("the losses are counted", lambda: all(self.metric("lost_records", signal) > lost[signal] for signal in lost))
+        self.call("/web/later")
+        self.logged("/web/later")
+        until("the later span arrives", lambda: self.collector.find("quorate.traces", {"url.path": "/web/later"}))
+
 
 class Http2(TelemetryTest):
     def test_the_access_log_has_each_stream_of_a_connection(self):

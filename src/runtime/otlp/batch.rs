@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::proto::{ExportRequest, RECORD_KEY, Resource, ResourceRecords, Scope, ScopeRecords};
+use super::proto::{
+    ExportRequest, ListedRecords, RECORD_KEY, Resource, ResourceRecords, Scope, ScopeRecords,
+};
 use crate::model::TelemetrySignal;
 
 /// The encoded log records or spans of one source.
@@ -62,5 +64,29 @@ impl Batch {
             body: ExportRequest { resources }.encode_to_vec().into(),
             count,
         }
+    }
+
+    /// Splits the batch between its sources. The records of a single source are split only with `within_source`.
+    pub(super) fn halves(&self, within_source: bool) -> Option<[Self; 2]> {
+        let mut first = Vec::new();
+        for source in ExportRequest::decode(self.body.clone()).ok()?.resources {
+            let listed = ListedRecords::decode(source.scope_records).ok()?;
+            if !listed.records.is_empty() {
+                first.push((source.resource.unwrap_or_default(), listed));
+            }
+        }
+        let second = if first.len() > 1 {
+            first.split_off(first.len() / 2)
+        } else {
+            let (resource, listed) = first.first_mut().filter(|_| within_source && self.count > 1)?;
+            let (scope, middle) = (listed.scope.clone(), listed.records.len() / 2);
+            let records = listed.records.split_off(middle);
+            vec![(resource.clone(), ListedRecords { scope, records })]
+        };
+        let encode = |(resource, listed): (Resource, ListedRecords)| {
+            let (encoded, count) = (listed.encode_to_vec(), listed.records.len() as u64);
+            (resource, Records { encoded, count })
+        };
+        Some([first, second].map(|half| Self::new(half.into_iter().map(encode))))
     }
 }

@@ -1,12 +1,18 @@
 //! The HTTP client of one signal, and its rules for retries.
+//!
+//! See <https://opentelemetry.io/docs/specs/otlp/#retryable-response-codes>.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use percent_encoding::percent_decode_str;
 use prost::Message;
 use reqwest::{
     Client, Response, StatusCode,
-    header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
+    header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue},
     redirect::Policy,
 };
 use rustls::{
@@ -21,7 +27,7 @@ use super::{
     proto::{ErrorResponse, ExportResponse},
 };
 use crate::{
-    backoff::Backoff,
+    backoff::{Backoff, retry_after},
     dns,
     model::{Collector, ExportReport, TelemetrySignal, error_chain, text::sanitize},
     task::run_blocking,
@@ -33,7 +39,13 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_REASON: usize = 300;
 
-/// The result of one request.
+/// The retries after an error that may be caused by the records, and those of one part of a split batch.
+const RETRIES: u32 = 2;
+
+/// How often one batch is halved at most.
+const MAX_SPLITS: usize = 32;
+
+/// The result of one attempt to send a batch.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Attempt {
@@ -51,6 +63,20 @@ pub struct Exporter {
     /// Created by the first request, so that unusable settings are reported like any other failure.
     client: Option<Client>,
     backoff: Backoff,
+    /// The retries that [`Verdict::Failed`] has caused. They are counted here because a producer may rebuild its batch.
+    retries: u32,
+}
+
+/// The collector's response to the records of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Accepted {
+        rejected: u64,
+    },
+    Invalid,
+    TooLarge,
+    /// The OpenTelemetry Collector responds with 500 to a permanent error, but other servers also do so to a temporary one.
+    Failed,
 }
 
 /// A failure after which the request is repeated.
@@ -79,28 +105,29 @@ impl Exporter {
             signal,
             client: None,
             backoff: PAUSES,
+            retries: 0,
         }
     }
 
     /// Makes one attempt, and logs its failure.
     pub async fn send(&mut self, batch: Batch) -> Attempt {
-        let count = batch.count;
-        let (mut report, mut retry_in) = (ExportReport::default(), None);
-        match Box::pin(self.post(batch)).await {
-            Ok((rejected, reason)) => {
+        let (mut report, retry_in) = match Box::pin(self.export(batch)).await {
+            Ok(report) => {
                 self.backoff.reset();
-                report.lost = rejected.min(count);
-                report.exported = count - report.lost;
-                if rejected > 0 {
-                    let reason = without_secrets(reason, &self.collector.headers);
-                    report.error = Some(format!("the collector rejected records: {reason}"));
+                // While one source is refused and others are accepted, retries would only slow the others down.
+                if report.lost == 0 || report.exported == 0 {
+                    self.retries = 0;
                 }
+                (report, None)
             }
             Err(failure) => {
-                retry_in = Some(self.backoff.pause().max(failure.retry_after));
-                report.error = Some(failure.reason);
+                let report = ExportReport {
+                    error: Some(failure.reason),
+                    ..ExportReport::default()
+                };
+                (report, Some(self.backoff.pause().max(failure.retry_after)))
             }
-        }
+        };
         report.error = report.error.map(|reason| sanitize(&reason, MAX_REASON));
         if let Some(error) = &report.error {
             report.failures = 1;
@@ -123,8 +150,53 @@ impl Exporter {
         }
     }
 
-    /// Returns the number of records that were rejected for good, and the reason.
-    async fn post(&mut self, batch: Batch) -> Result<(u64, String), Failure> {
+    /// Sends a batch. If it is refused, its halves are sent in order, so that one source cannot cause the loss of another's records.
+    async fn export(&mut self, batch: Batch) -> Result<ExportReport, Failure> {
+        let (mut report, mut parts, mut splits) = (ExportReport::default(), vec![batch], 0);
+        while let Some(part) = parts.pop() {
+            let (verdict, reason) = match splits {
+                0 => self.post(&part).await?,
+                _ => self.post_part(&part).await?,
+            };
+            let reason = without_secrets(reason, &self.collector.headers);
+            let reason = format!("the collector rejected records: {reason}");
+            if verdict == Verdict::Failed && splits == 0 && self.retries < RETRIES {
+                self.retries += 1;
+                let retry_after = Duration::from_secs(self.retries.into());
+                return Err(Failure { reason, retry_after });
+            }
+            let mut lost = part.count;
+            if let Verdict::Accepted { rejected } = verdict {
+                lost = lost.min(rejected);
+            } else if splits < MAX_SPLITS
+                && let Some([first, second]) = part.halves(verdict == Verdict::TooLarge)
+            {
+                splits += 1;
+                parts.extend([second, first]);
+                continue;
+            }
+            report.exported += part.count - lost;
+            report.lost += lost;
+            if lost > 0 {
+                report.error = Some(reason);
+            }
+        }
+        Ok(report)
+    }
+
+    /// Retries a part by itself. Starting over would repeat the earlier parts, and could reach the same rate limit every time.
+    async fn post_part(&mut self, part: &Batch) -> Result<(Verdict, String), Failure> {
+        for _ in 0..RETRIES {
+            match self.post(part).await {
+                Err(failure) => sleep(self.backoff.next_max_delay().max(failure.retry_after)).await,
+                answered => return answered,
+            }
+        }
+        self.post(part).await
+    }
+
+    /// Sends one request, and returns the verdict with the collector's explanation.
+    async fn post(&mut self, batch: &Batch) -> Result<(Verdict, String), Failure> {
         let client = match self.client.take() {
             Some(client) => client,
             None => {
@@ -139,33 +211,38 @@ impl Exporter {
             _ => "/v1/logs",
         };
         let url = format!("{}{path}", self.collector.endpoint.trim_end_matches('/'));
-        let request = self.client.insert(client).post(&url).body(batch.body);
+        let request = self.client.insert(client).post(&url).body(batch.body.clone());
         let response = request.send().await.map_err(failure)?;
         let status = response.status();
         let header = |name: HeaderName| response.headers().get(name)?.to_str().ok();
         let is_html = header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
-        let seconds = header(RETRY_AFTER).and_then(|text| text.parse().ok());
+        let asked = retry_after(response.headers(), SystemTime::now());
         let body = body_of(response).await;
         // Web frameworks also label an empty body or `OK` as HTML. Such a server has taken the records.
         let is_page = is_html && body.trim_ascii_start().starts_with(b"<");
-        match status {
+        let explained = |verdict: Verdict| {
+            let message = ErrorResponse::decode(&*body).unwrap_or_default().message;
+            (verdict, format!("{status} {message}"))
+        };
+        match status.as_u16() {
             _ if status.is_success() && is_page => {
                 Err(format!("{url} is a web page, not an OTLP/HTTP endpoint").into())
             }
             _ if status.is_success() => {
                 let partial = ExportResponse::decode(&*body).unwrap_or_default().partial_success;
-                Ok(partial.map_or_else(Default::default, |one| (one.rejected, one.error_message)))
-            }
-            StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY => {
-                let message = ErrorResponse::decode(&*body).unwrap_or_default().message;
-                Ok((batch.count, format!("{status} {message}")))
+                let partial = partial.unwrap_or_default();
+                let rejected = partial.rejected;
+                Ok((Verdict::Accepted { rejected }, partial.error_message))
             }
             // The protocol discards a request after most errors. But a wrong key or path can be corrected while the records are
             // still stored. The body is not reported, because it may quote the key.
-            _ => Err(Failure {
+            300..=399 | 401..=408 | 410 | 415 | 421 | 429 | 431 | 501.. => Err(Failure {
                 reason: format!("{url} responded with {status}{}", hint(status)),
-                retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(MAX_RETRY_AFTER),
+                retry_after: asked.unwrap_or_default().min(MAX_RETRY_AFTER),
             }),
+            400 | 422 => Ok(explained(Verdict::Invalid)),
+            413 => Ok(explained(Verdict::TooLarge)),
+            _ => Ok(explained(Verdict::Failed)),
         }
     }
 }
@@ -188,6 +265,8 @@ fn hint(status: StatusCode) -> &'static str {
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
             ": check the URL, or remove from `telemetry.signals` what this collector does not accept"
         }
+        StatusCode::UNSUPPORTED_MEDIA_TYPE => ": use an endpoint for OTLP over HTTP with protobuf",
+        _ if status.is_redirection() => ": redirects are not followed, so set the final URL",
         _ => "",
     }
 }

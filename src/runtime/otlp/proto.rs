@@ -32,6 +32,15 @@ pub(super) struct ScopeRecords {
     pub scope: Option<Scope>,
 }
 
+/// [`ScopeRecords`] with its records, which stay encoded.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ListedRecords {
+    #[prost(message, optional, tag = "1")]
+    pub scope: Option<Scope>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub records: Vec<Bytes>,
+}
+
 /// The key that precedes each record in [`ScopeRecords`]: field 2, with a length.
 pub(super) const RECORD_KEY: u8 = (2 << 3) | 2;
 
