@@ -43,3 +43,10 @@ fn s3_outages_and_interrupted_uploads_lose_nothing() {
     installed("seaweedfs/bin/weed");
     run("test_s3.Faults");
 }
+
+#[test]
+#[ignore = "make test-system: needs SeaweedFS"]
+fn s3_refusals_and_object_lock_do_not_stop_backups() {
+    installed("seaweedfs/bin/weed");
+    run("test_s3.Refusals");
+}

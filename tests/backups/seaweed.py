@@ -1,4 +1,4 @@
-"""SeaweedFS on loopback, from the port `S3_PORT` on, and a relay that injects faults in front of it."""
+"""SeaweedFS on loopback, from the port `S3_PORT` on, and a relay and a proxy that inject faults in front of it."""
 
 import hashlib
 import hmac
@@ -12,7 +12,9 @@ import subprocess
 import tempfile
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from managers import until
@@ -30,7 +32,8 @@ class Seaweed:
         self.home = Path(tempfile.mkdtemp(prefix="quorate-s3-"))
         self.certificate = self.home / "cert.pem"
         identity = {"name": "backups", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
-        (self.home / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        reader = {"name": "reader", "credentials": [{"accessKey": "reader", "secretKey": SECRET}], "actions": ["Read", "List"]}
+        (self.home / "s3.json").write_text(json.dumps({"identities": [identity, reader]}))
         openssl = (
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem "
             "-subj /CN=localhost -addext subjectAltName=DNS:localhost -addext basicConstraints=critical,CA:FALSE"
@@ -143,3 +146,45 @@ class Relay:
         for end in (source, target):
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
+
+
+class Proxy(ThreadingHTTPServer):
+    """Adds refusals that SeaweedFS lacks. `refusal` gets each request, and may return a status and an error code."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Proxied)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.refusal: Callable[[Proxied], tuple[int, str] | None] = lambda _: None
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def close(self) -> None:
+        self.shutdown()
+        self.server_close()
+
+
+class Proxied(BaseHTTPRequestHandler):
+    server: Proxy
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+    def forward(self) -> tuple[int, str, bytes]:
+        with closing(http.client.HTTPConnection("127.0.0.1", PORT, timeout=60)) as connection:
+            connection.request(self.command, self.path, self.body, dict(self.headers))
+            response = connection.getresponse()
+            return response.status, response.getheader("ETag", ""), response.read()
+
+    def respond(self) -> None:
+        self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if refusal := self.server.refusal(self):
+            status, etag = refusal[0], ""
+            body = f"<Error><Code>{refusal[1]}</Code><Message>refused by the test</Message></Error>".encode()
+        else:
+            status, etag, body = self.forward()
+        self.send_response(status)
+        self.send_header("ETag", etag)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_PUT = do_POST = do_DELETE = respond

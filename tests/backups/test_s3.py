@@ -4,7 +4,7 @@ import os
 
 from backup_case import RECIPIENT, BackupTest
 from managers import PATIENCE, until
-from seaweed import CREDENTIALS, RELAY_PORT, SECRET, TLS_PORT, Relay, Seaweed
+from seaweed import CREDENTIALS, RELAY_PORT, SECRET, TLS_PORT, Proxied, Proxy, Relay, Seaweed
 
 # A backup with this checkpoint has two parts.
 CHECKPOINT_BYTES = 12 << 20
@@ -121,3 +121,69 @@ class Faults(S3Test):
         self.assertIn("check the access key", self.quorate("backup now", code=1))
         self.assert_failure_is_shown("s3", "SignatureDoesNotMatch")
         self.assert_only_backup_is(self.first)
+
+
+class Refusals(S3Test):
+    def setUp(self) -> None:
+        self.proxy = Proxy()
+        self.addCleanup(self.proxy.close)
+        self.url = f"{self.proxy.url}/backups/{self._testMethodName}"
+        self.quorate(f"cluster settings backups.recipients={RECIPIENT} backups.keep=1")
+        self.quorate(f"backup s3 {self.url}", **CREDENTIALS)
+
+    def test_a_bucket_with_object_lock_takes_backups_and_is_pruned(self) -> None:
+        versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        lock = (
+            b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+            b"<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+        )
+        for query, body in (("", b""), ("versioning=", versioning), ("object-lock=", lock)):
+            self.assertEqual(self.s3.request("PUT", "/locked", query, body), (200, ""))
+        # Unlike AWS, SeaweedFS does not require the checksum.
+        self.proxy.refusal = lambda it: (400, "InvalidRequest") if it.command == "PUT" and not it.headers["Content-MD5"] else None
+        url = f"{self.proxy.url}/locked/prod"
+        self.quorate(f"backup s3 {url}", **CREDENTIALS)
+        first = self.destination("s3")["last_success"]["file"].rpartition("/")[2]
+        last = self.back_up("s3")
+        self.assertIsNone(self.destination("s3")["problem"])
+        self.assertEqual(self.inspect(url, **CREDENTIALS)["revision"], last["revision"])
+        self.assertNotIn(first, self.s3.request("GET", "/locked", "list-type=2")[1])
+        self.assertIn(first, self.s3.request("GET", "/locked", "versions=")[1])
+
+    def test_a_bucket_that_fails_does_not_replace_one_that_works(self) -> None:
+        read_only = CREDENTIALS | {"AWS_ACCESS_KEY_ID": "reader"}
+        self.assertRegex(self.quorate(f"backup s3 {self.url}", code=1, **read_only), "no setting was changed.*AccessDenied")
+        for method in ("PUT", "GET"):
+            self.proxy.refusal = lambda it, method=method: (400, "No") if it.command == method and "/new/" in it.path else None
+            error = self.quorate(f"backup s3 {self.proxy.url}/backups/new", code=1, **CREDENTIALS)
+            self.assertIn("400 No (refused by the test)", error)
+        self.assertIn("NoSuchBucket", self.run_quorate(f"cluster settings backups.s3.url={self.missing_bucket()}").stderr)
+        self.assertIn(self.url, self.back_up("s3")["file"])
+        self.assertEqual((self.s3.objects("new"), self.s3.uploads()), (set(), set()))
+
+    def missing_bucket(self) -> str:
+        """SeaweedFS would create it on the first write."""
+        self.proxy.refusal = lambda it: (404, "NoSuchBucket") if it.path.startswith("/missing") else None
+        return f"{self.proxy.url}/missing"
+
+    def test_a_backup_that_cannot_be_deleted_does_not_keep_the_others(self) -> None:
+        self.proxy.refusal = lambda it: (403, "AccessDenied") if it.command == "DELETE" else None
+        held, _ = (self.back_up("s3")["file"].partition("/backups/")[2] for _ in range(2))
+        self.proxy.refusal = lambda it: (403, "AccessDenied") if it.command == "DELETE" and held in it.path else None
+        last = self.back_up("s3")["file"].partition("/backups/")[2]
+        self.assertEqual(self.s3.objects(self._testMethodName), {held, last})
+        self.assertIn("cannot be deleted", self.destination("s3")["problem"])
+
+    def test_temporary_errors_do_not_fail_a_backup(self) -> None:
+        errors = {"PUT": [(400, "RequestTimeout"), (503, "SlowDown")], "POST": [(200, "InternalError"), (404, "NoSuchUpload")]}
+
+        def refusal(request: Proxied) -> tuple[int, str] | None:
+            if "uploadId" not in request.path or not errors.get(request.command):
+                return None
+            # The request takes effect all the same.
+            request.forward()
+            return errors[request.command].pop(0)
+
+        self.proxy.refusal = refusal
+        self.back_up("s3")
+        self.assertEqual((errors, self.destination("s3")["last_failure"]), ({"PUT": [], "POST": []}, None))

@@ -40,6 +40,9 @@ const ABORT: Duration = Duration::from_secs(5);
 
 const MAX_REASON_CHARS: usize = 500;
 
+/// Pruning stops after S3 has refused this many deletions.
+const MAX_REFUSED_DELETIONS: usize = 100;
+
 /// Makes the scheduled backups while this manager leads.
 #[doc(hidden)]
 pub struct Scheduler {
@@ -277,24 +280,32 @@ impl Scheduler {
 }
 
 impl Store {
+    /// Deletes the expired backups, and returns the first error. One that is locked does not prevent the deletion of the others.
     async fn prune(&self, retention: &Retention, saved: &BackupName) -> Result<(), SaveError> {
+        let mut errors: Vec<SaveError> = Vec::new();
         match self {
             Self::Directory(dir) => {
                 let failed = |error| SaveError::Directory(dir.clone(), error);
                 for name in retention.expired(saved, directory::list(dir).await.map_err(failed)?) {
                     let removed = tokio::fs::remove_file(dir.join(name.to_string())).await;
-                    removed.map_err(failed)?;
+                    errors.extend(removed.map_err(failed).err());
                 }
             }
             // A key that may not delete does not have to list either.
             Self::S3(_) if retention.keep == 0 => {}
             Self::S3(bucket) => {
-                for name in retention.expired(saved, bucket.list().await?) {
-                    bucket.delete(&name.to_string()).await?;
+                // The oldest come first, because their locks end first.
+                for name in retention.expired(saved, bucket.list().await?).into_iter().rev() {
+                    match bucket.delete(&name.to_string()).await {
+                        Err(error) if error.is_temporary() || errors.len() >= MAX_REFUSED_DELETIONS => {
+                            return Err(error.into());
+                        }
+                        deleted => errors.extend(deleted.err().map(SaveError::from)),
+                    }
                 }
             }
         }
-        Ok(())
+        errors.into_iter().next().map_or(Ok(()), Err)
     }
 }
 

@@ -1,6 +1,9 @@
 //! `/api/v1/cluster/settings`: the configuration that all managers share, and the health check for differences from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::{
     extract::{Request, State},
@@ -8,6 +11,7 @@ use axum::{
     response::Response,
 };
 use serde_json::json;
+use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -17,15 +21,20 @@ use crate::{
         request::freshness::READ,
     },
     api_types::{Changed, Check, SettingsRequest, SettingsView},
+    backup_store::{Bucket, S3Access},
     command::{ClusterCommand, Command},
-    config::{is_known_setting, is_secret_setting, validate_settings},
+    config::{S3Config, SecretString, is_known_setting, is_secret_setting, validate_settings},
     http::{Code, Problem, precondition},
-    model::{ManagerId, Name, SettingChange, SettingsReport, error_chain},
+    model::{BackupKind, ManagerId, Name, SettingChange, SettingsReport, error_chain},
     security::Action,
     state,
+    task::spawn_boxed,
 };
 
 const HIDDEN: &str = "(hidden)";
+
+/// The time limit for the test of a new bucket.
+const BUCKET_TEST: Duration = Duration::from_secs(30);
 
 pub(in crate::api) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, change)
@@ -68,6 +77,7 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
         (status = 400, description = "`invalid_field`: a key is unknown, or the resulting configuration is invalid; `detail` names the key"),
         (status = 409, description = "`busy`: the encryption keys were just rotated"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current settings"),
+        (status = 502, description = "`target_unreachable`: `backups.s3.url` would replace a bucket that has backups, and a test write failed"),
     ))]
 async fn change(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
@@ -77,7 +87,14 @@ async fn change(State(app): State<App>, request: Request) -> Result<Response, Pr
     // The request's fingerprint is logged. Including the caller's token prevents guessing a secret value from it.
     let token = Zeroizing::new(app.credential(call.headers())?.token.to_string());
     let origin = call.origin(&Zeroizing::new([token.as_bytes(), &body].concat()))?;
-    validate(&*app.consensus().read().await?, &app, &asked)?;
+    let replacement = {
+        let state = app.consensus().read().await?;
+        let result = validate(&state, &app, &asked)?;
+        s3_access(&result).filter(|_| replaces_bucket(&state, &app, &asked, &result))
+    };
+    if let Some(access) = replacement {
+        test_bucket(access).await?;
+    }
     let changes = changes(&app, asked)?;
     let command = Command::Cluster(ClusterCommand::ChangeSettings { changes, condition });
     let current = |state: &state::State| Some((state.settings().version, json!(view_of(state))));
@@ -94,8 +111,51 @@ fn internal(error: impl std::error::Error) -> Problem {
     Problem::new(Code::Internal, error_chain(&error))
 }
 
-/// Validates the settings that would result.
-fn validate(state: &state::State, app: &App, asked: &SettingsRequest) -> Result<(), Problem> {
+/// Whether a request replaces a bucket that has a backup. The repeat of a request that was applied changes nothing, so it does not.
+fn replaces_bucket(
+    state: &state::State,
+    app: &App,
+    asked: &SettingsRequest,
+    result: &BTreeMap<String, String>,
+) -> bool {
+    let bucket = state.backups().destination(BackupKind::S3);
+    asked.set.contains_key("backups.s3.url")
+        && bucket.is_some_and(|one| one.success.is_some())
+        && !validate(state, app, &SettingsRequest::default()).is_ok_and(|current| current == *result)
+}
+
+fn s3_access(settings: &BTreeMap<String, String>) -> Option<S3Access> {
+    let value = |key: &str| settings.get(&format!("backups.s3.{key}")).cloned();
+    Some(S3Access {
+        url: value("url")?.parse().ok()?,
+        region: value("region").unwrap_or_else(|| S3Config::DEFAULT_REGION.into()),
+        access_key: value("access_key")?,
+        secret_key: SecretString::new(value("secret_key")?),
+        session_token: None,
+    })
+}
+
+/// Tests a bucket before it replaces another. The client cannot do that: its network may differ, and it cannot restore the old key.
+async fn test_bucket(access: S3Access) -> Result<(), Problem> {
+    let url = access.url.to_string();
+    // In a task of its own, the test deletes its object even after a timeout or a disconnect.
+    let test = spawn_boxed(async move { Bucket::open(&access).await?.test_write().await });
+    let why = match timeout(BUCKET_TEST, test).await {
+        Ok(Ok(Ok(()))) => return Ok(()),
+        Ok(Ok(Err(error))) => error_chain(&error),
+        Ok(Err(error)) => return Err(internal(error)),
+        Err(_) => format!("the test took more than {BUCKET_TEST:?}"),
+    };
+    let detail = format!("this manager cannot write to {url}, so no setting was changed: {why}");
+    Err(Problem::new(Code::TargetUnreachable, detail))
+}
+
+/// Validates and returns the settings that would result.
+fn validate(
+    state: &state::State,
+    app: &App,
+    asked: &SettingsRequest,
+) -> Result<BTreeMap<String, String>, Problem> {
     let stored = &state.settings().values;
     for key in &asked.unset {
         if asked.set.contains_key(key) {
@@ -120,7 +180,8 @@ fn validate(state: &state::State, app: &App, asked: &SettingsRequest) -> Result<
         };
         result.insert(key.clone(), text);
     }
-    validate_settings(&result).map_err(|error| invalid(error.to_string().replace('\n', "; ")))
+    validate_settings(&result).map_err(|error| invalid(error.to_string().replace('\n', "; ")))?;
+    Ok(result)
 }
 
 fn changes(app: &App, asked: SettingsRequest) -> Result<BTreeMap<Name, SettingChange>, Problem> {

@@ -5,6 +5,8 @@ mod request;
 use std::time::Duration;
 
 use bytes::Bytes;
+use data_encoding::BASE64;
+use md5::{Digest as _, Md5};
 use reqwest::{Method, Url, header::ETAG};
 use rusty_s3::{
     Credentials, S3Action, UrlStyle,
@@ -12,7 +14,7 @@ use rusty_s3::{
 };
 
 pub(crate) use self::request::S3Error;
-use self::request::{Download, Http};
+use self::request::{CONTENT_MD5, Download, Http};
 use super::{
     Content, SaveError,
     encrypt::{Encrypted, Written},
@@ -20,8 +22,9 @@ use super::{
 };
 use crate::{
     config::{S3Config, S3Url, SecretString},
-    model::{BackupUpload, digest::Digest},
+    model::{BackupUpload, Blob, digest::Digest},
     security::backup::Seal,
+    task::run_blocking,
 };
 
 /// How long a signed request is valid. That covers its retries.
@@ -139,36 +142,84 @@ impl Bucket {
         snapshot: impl Content,
         seal: Seal,
     ) -> Result<Written, SaveError> {
-        let (key, credentials) = (self.key(&upload.name), Some(&self.credentials));
         let part_bytes = MIN_PART_BYTES.max(snapshot.bytes() / PLANNED_PARTS);
         let mut encrypted = Encrypted::start(snapshot, seal, part_bytes as usize);
         let mut etags = Vec::new();
         while let Some(part) = encrypted.next().await {
             // S3 rejects a number above 10,000.
             let number = u16::try_from(etags.len() + 1).unwrap_or(u16::MAX);
-            let action = self.bucket.upload_part(credentials, &key, number, &upload.id);
-            let url = action.sign(SIGNATURE_LIFETIME);
-            let response = self.http.send("upload a part", Method::PUT, url, part).await?;
-            let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
-            etags.push(etag.ok_or(S3Error::NotS3)?.to_owned());
+            etags.push(self.upload_part(upload, number, part).await?);
         }
         let written = encrypted.finish().await?;
-        let (url, body) = self.completion(&key, &upload.id, &etags);
-        let completed = self.http.text("complete the upload", Method::POST, url, body);
-        completed.await?;
+        self.complete(upload, &etags, &written.file).await?;
+        Ok(written)
+    }
 
+    /// Writes and reads a small object with the same requests as a backup, and then deletes it if the key may.
+    pub async fn test_write(&self) -> Result<(), SaveError> {
+        let (content, mut digest) = (
+            Bytes::from_static(b"This object can be deleted.\n"),
+            Digest::default(),
+        );
+        digest.update(&content);
+        let name = format!("write-test-{:016x}", rand::random::<u64>());
+        let upload = self.begin(name).await?;
+        let written = match self.upload_part(&upload, 1, content).await {
+            Ok(etag) => self.complete(&upload, &[etag], &digest.finish()).await,
+            Err(error) => Err(error.into()),
+        };
+        // Backups succeed without the permission for either of these.
+        if written.is_err() {
+            let _ = self.abort(&upload).await;
+        }
+        let _ = self.delete(&upload.name).await;
+        written
+    }
+
+    /// Returns the part's ETag. A bucket with a default Object Lock retention refuses a part without a checksum.
+    async fn upload_part(&self, upload: &BackupUpload, number: u16, part: Bytes) -> Result<String, S3Error> {
+        let (key, hashed) = (self.key(&upload.name), part.clone());
+        let md5 = run_blocking(move || BASE64.encode(&Md5::digest(&hashed))).await;
+        let md5 = md5.map_err(|error| S3Error::Setup(error.to_string()))?;
+        let mut action = self
+            .bucket
+            .upload_part(Some(&self.credentials), &key, number, &upload.id);
+        action.headers_mut().insert(CONTENT_MD5, md5.clone());
+        let response = self.http.put(action.sign(SIGNATURE_LIFETIME), part, &md5).await?;
+        let etag = response.headers().get(ETAG).and_then(|etag| etag.to_str().ok());
+        etag.map(str::to_owned).ok_or(S3Error::NotS3)
+    }
+
+    /// Completes an upload, and verifies that the object has the expected content.
+    async fn complete(
+        &self,
+        upload: &BackupUpload,
+        etags: &[String],
+        expected: &Blob,
+    ) -> Result<(), SaveError> {
+        let (url, body) = self.completion(&self.key(&upload.name), &upload.id, etags);
+        match self
+            .http
+            .text("complete the upload", Method::POST, url, body)
+            .await
+        {
+            Ok(_) => {}
+            // An attempt whose response was lost may have completed it. The download shows whether it did.
+            Err(S3Error::Refused { code, .. }) if code == "NoSuchUpload" => {}
+            Err(error) => return Err(error.into()),
+        }
         let (mut download, mut digest) = (self.download(&upload.name).await?, Digest::default());
-        while digest.bytes() <= written.file.bytes
+        while digest.bytes() <= expected.bytes
             && let Some(bytes) = download.next().await?
         {
             digest.update(&bytes);
         }
-        if digest.finish() != written.file {
+        if digest.finish() != *expected {
             // A restore would choose this object. The mismatch is the error to report.
             let _ = self.delete(&upload.name).await;
             return Err(SaveError::Mismatch);
         }
-        Ok(written)
+        Ok(())
     }
 
     fn completion(&self, key: &str, id: &str, etags: &[String]) -> (Url, Bytes) {

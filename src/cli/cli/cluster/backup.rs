@@ -142,7 +142,7 @@ async fn add_s3(context: &Context, url: &str, region: Option<String>) -> Result<
     if !has_recipients(client).await? {
         return Err(backups_are_off());
     }
-    // A typing error must not replace settings that work. Other errors may be specific to this machine.
+    // This catches typing errors. Other errors may be specific to this machine, so they are left to the manager.
     let probe = timeout(PROBE, async { Bucket::open(&access).await?.probe().await });
     if let Ok(Err(error)) = probe.await
         && error.is_misconfiguration()
@@ -161,7 +161,14 @@ async fn add_s3(context: &Context, url: &str, region: Option<String>) -> Result<
     ];
     let changes = S3_KEYS.into_iter().zip(values);
     let changes = changes.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-    client.change_settings(changes.collect()).await?;
+    let changed = client.change_settings(changes.collect()).await;
+    changed.map_err(|error| match error.code() == Some("target_unreachable") {
+        true => CliError::local(
+            error.to_string(),
+            "correct that and run the command again; backups still go to the previous bucket",
+        ),
+        false => CliError::from(error),
+    })?;
 
     let status = back_up(client).await?;
     output.rows(&status.destinations, &status)?;

@@ -1,6 +1,6 @@
 //! Client methods for the settings that the cluster stores for all its managers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use reqwest::Method;
 
@@ -11,6 +11,9 @@ use crate::client::{
 };
 
 const PATH: &str = "/api/v1/cluster/settings";
+
+/// A manager may test a new bucket for 30 s before it responds.
+const WITH_BUCKET_TEST: Duration = Duration::from_secs(40);
 
 impl Client {
     /// Returns the cluster's settings. Secret values are hidden.
@@ -36,7 +39,10 @@ impl Client {
                 None => request.unset.push(key),
             }
         }
-        self.json(Outgoing::write(Method::POST, PATH).json(&request)?)
-            .await
+        let mut outgoing = Outgoing::write(Method::POST, PATH).json(&request)?;
+        if request.set.contains_key("backups.s3.url") {
+            outgoing.within = WITH_BUCKET_TEST;
+        }
+        self.json(outgoing).await
     }
 }
