@@ -110,3 +110,35 @@ class Mcp(GatewayTest):
         self.cluster.deploy("broken", wait=False, **program, expose={"protocol": "mcp-stdio"})
         until("it has exited", lambda: re.search("status 3", self.cluster.client.agent("broken")["reason"]))
         self.assertIn("no API key", self.output("broken"))
+
+
+class Tasks(GatewayTest):
+    def request(self, agent, method, name, **params):
+        meta = META | {"io.modelcontextprotocol/clientCapabilities": {"extensions": {"io.modelcontextprotocol/tasks": {}}}}
+        headers = ACCEPT | {"MCP-Protocol-Version": STATELESS, "Mcp-Method": method} | ({"Mcp-Name": name} if name else {})
+        return f"/{agent}/mcp", "POST", rpc(method, params | {"_meta": meta}), headers
+
+    def ask(self, agent, verb, task, manager):
+        return self.call(*self.request(agent, f"tasks/{verb}", task, taskId=task), manager=manager)
+
+    def test_requests_about_a_task_reach_its_process_through_every_manager(self):
+        tasks = []
+        for agent in ("mcp", "mcp-stdio"):
+            program = {"command": self.python("mcp2"), "args": [str(HERE / "agents/mcp_tasks.py"), agent]}
+            self.cluster.deploy(agent, **program, expose={"protocol": agent}, replicas=2)
+            path, method, body, headers = self.request(agent, "tools/call", "report")
+            body["params"]["name"] = "report"
+            for _ in range(8):
+                reply = self.call(path, method, body, headers)
+                tasks.append((agent, reply.json["result"]["taskId"], reply.replica))
+        # After its restart, this manager knows none of the tasks.
+        self.configure(2)
+        for number, (agent, task, replica) in enumerate(tasks):
+            if number % 2:
+                listen = self.request(agent, "subscriptions/listen", None, notifications={"taskIds": [task]})
+                with self.stream(*listen, manager=2) as stream:
+                    self.assertEqual(stream.headers["Quorate-Target"], replica)
+            for verb, manager, status in (("update", 2, "working"), ("cancel", 3, "cancelled"), ("get", 1, "cancelled")):
+                reply = self.ask(agent, verb, task, manager)
+                self.assertEqual((reply.replica, reply.json["result"]["status"]), (replica, status))
+            self.assertEqual(self.ask(agent, "get", "unknown", 2).json["error"]["message"], "Task not found")

@@ -3,6 +3,9 @@
 //! Two opaque values tie a client to a process: the session id of the revisions up to 2025-11-25, and the `requestState` of a call
 //! with several round trips in revision 2026-07-28. The gateway prefixes each with its replica on the way out, and removes the prefix
 //! on the way back. A forged prefix can only select another replica of the same agent.
+//!
+//! The ids of the [tasks extension](https://github.com/modelcontextprotocol/ext-tasks) are not changed, because clients store them,
+//! and a task may outlive its process. As for A2A, the managers remember who created a task, and otherwise ask the replicas.
 
 use axum::{
     Json,
@@ -10,10 +13,12 @@ use axum::{
     http::{HeaderValue, Method, StatusCode},
     response::{IntoResponse, Response},
 };
+use data_encoding::BASE64;
 use serde_json::json;
 
 use super::{
     Call,
+    a2a::{MAX_ID_BYTES, Probe, Subject, finishing_owner, locate},
     balancer::{Pin, finishing},
     forward::{AnsweredBy, ForwardError, OnStop},
     rewrite,
@@ -24,6 +29,11 @@ const SESSION: &str = "mcp-session-id";
 
 /// The methods whose result can ask for input, with a `requestState` that the client sends back.
 const RESUMABLE: [&str; 3] = ["tools/call", "prompts/get", "resources/read"];
+
+const LISTEN: &str = "subscriptions/listen";
+
+/// The methods whose parameters can name a task.
+const ABOUT_TASK: [&str; 4] = ["tasks/get", "tasks/update", "tasks/cancel", LISTEN];
 
 fn tagged(AnsweredBy(ordinal, epoch): AnsweredBy, value: &str) -> String {
     format!("r{ordinal}e{epoch}.{value}")
@@ -41,7 +51,8 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     let mut pin = call.keyed_replica(&request).unwrap_or_default();
     let method = request.header("mcp-method").unwrap_or_default();
     let is_resumable = RESUMABLE.contains(&method);
-    let on_stop = match request.method == Method::GET || method == "subscriptions/listen" {
+    let is_about_task = ABOUT_TASK.contains(&method);
+    let on_stop = match request.method == Method::GET || method == LISTEN {
         true => OnStop::Cut,
         false => OnStop::Finish,
     };
@@ -76,10 +87,78 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         rewrite::prepare(&mut request.headers);
         _buffered = Some(permit);
     }
+    if is_about_task && !request.headers.contains_key(SESSION) {
+        let body = request.take_body();
+        let (body, permit) = call.read_body(&request.headers, body).await?;
+        let search = TaskSearch::of(&request, str::from_utf8(&body).unwrap_or_default());
+        if let Some(search) = search {
+            pin = Box::pin(search.run(call, pin, on_stop)).await?;
+        }
+        request.set_body(body);
+        _buffered = Some(permit);
+    }
     match call.forward_with(request, pin, on_stop).await {
         Ok(response) => Ok(tag_response(call, response, is_resumable)),
         Err(ForwardError::Gone) => Ok(session_gone()),
         Err(ForwardError::Failed(problem)) => Err(problem),
+    }
+}
+
+/// A `tasks/get` with the caller's headers and metadata, for the task that a request names.
+struct TaskSearch {
+    task: Subject,
+    request: PublicRequest,
+    probe: Probe,
+}
+
+impl TaskSearch {
+    fn of(request: &PublicRequest, body: &str) -> Option<Self> {
+        let params = json_text::find(body, &["params"])?;
+        let first_subscribed = || {
+            let ids = json_text::find(params, &["notifications", "taskIds"])?.strip_prefix('[')?;
+            serde_json::Deserializer::from_str(ids)
+                .into_iter::<String>()
+                .next()?
+                .ok()
+        };
+        let id = json_text::string(params, &["taskId"]).or_else(first_subscribed);
+        let id = id.filter(|id| id.len() <= MAX_ID_BYTES)?;
+        let get = json!({"jsonrpc": "2.0", "id": "quorate-gateway", "method": "tasks/get", "params": {"taskId": id, "_meta": {}}});
+        let meta = json_text::find(params, &["_meta"]).unwrap_or("{}");
+        let get = json_text::replace(&get.to_string(), &["params", "_meta"], meta)?;
+        let probe = Probe::of_mcp(request.uri.clone(), get.into());
+
+        // A server rejects a request whose headers do not match its body.
+        let name = match id.bytes().all(|byte| byte.is_ascii_graphic()) && !id.starts_with("=?") {
+            true => id.clone(),
+            false => format!("=?base64?{}?=", BASE64.encode(id.as_bytes())),
+        };
+        let mut request = request.sibling(Method::POST, probe.uri.clone(), probe.body.clone());
+        request
+            .headers
+            .insert("mcp-method", HeaderValue::from_static("tasks/get"));
+        request
+            .headers
+            .insert("mcp-name", HeaderValue::try_from(name).ok()?);
+        Some(Self {
+            task: Subject::Task(id),
+            request,
+            probe,
+        })
+    }
+
+    /// Returns the pin for the task's process. `keyed` is the pin that `Quorate-Key` selects.
+    async fn run(mut self, call: &Call, keyed: Pin, on_stop: OnStop) -> Result<Pin, Problem> {
+        if on_stop == OnStop::Finish
+            && let Some(Pin::Finishing(ordinal, epoch)) =
+                finishing_owner(call, &mut self.request, &self.probe).await
+        {
+            return Ok(Pin::Follow(ordinal, epoch));
+        }
+        if keyed != Pin::Any || call.agent.spec.replicas <= 1 {
+            return Ok(keyed);
+        }
+        locate(call, &mut self.request, &self.task, &self.probe).await
     }
 }
 
@@ -121,9 +200,15 @@ fn tag_response(call: &Call, mut response: Response, is_resumable: bool) -> Resp
     if !is_resumable {
         return response;
     }
+    let (gateway, agent) = (call.gateway.clone(), call.agent.id);
     let tag_state = move |message: &str| {
+        let result = json_text::find(message, &["result"])?;
+        // With a shared store every replica finds a task, but only its creator may be able to cancel it.
+        if let Some(id) = json_text::string(result, &["taskId"]) {
+            gateway.learn_owner(Subject::Task(id).fingerprint(agent), (replica.0, replica.1));
+        }
+        let state = json_text::string(result, &["requestState"])?;
         let path = ["result", "requestState"];
-        let state = json_text::string(message, &path)?;
         json_text::replace(message, &path, &json!(tagged(replica, &state)).to_string())
     };
     rewrite::messages(response, call.buffer_share(), Box::new(tag_state))

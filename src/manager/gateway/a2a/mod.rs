@@ -2,7 +2,7 @@
 //!
 //! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
 //! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer. It also
-//! learns the owner of a context from the responses to messages.
+//! learns the owner of a context from the responses to messages. MCP uses the same search for its tasks.
 
 mod card;
 mod lists;
@@ -20,10 +20,10 @@ use axum::{
 use futures::{StreamExt, future::join_all, stream};
 use tokio::time::timeout;
 
-pub(super) use self::owners::{Owners, shared_with};
-use self::{
-    owners::Owner,
-    subject::{Operation, Probe, Subject},
+use self::{owners::Owner, subject::Operation};
+pub(super) use self::{
+    owners::{Owners, shared_with},
+    subject::{MAX_ID_BYTES, Probe, Subject},
 };
 use super::{
     Call,
@@ -75,21 +75,13 @@ async fn route(
     operation: &Operation,
 ) -> Result<Response, Problem> {
     let text = str::from_utf8(body).unwrap_or_default();
-    if let Operation::About(Subject::Task(_), probe) = operation {
-        let probes = finishing_processes(call).into_iter();
-        let probes: Vec<_> = probes
-            .map(|process| ask(call, question(&request, probe), process, probe))
-            .collect();
-        let owner = join_all(probes)
-            .await
-            .into_iter()
-            .find(|(_, has_it)| *has_it == Some(true));
-        if let Some((process, _)) = owner {
-            let copy = request.sibling(request.method.clone(), request.uri.clone(), body.clone());
-            match call.forward(copy, process).await {
-                Err(ForwardError::Gone) => {}
-                answered => return Ok(answered?),
-            }
+    if let Operation::About(Subject::Task(_), probe) = operation
+        && let Some(process) = finishing_owner(call, &mut request, probe).await
+    {
+        let copy = request.sibling(request.method.clone(), request.uri.clone(), body.clone());
+        match call.forward(copy, process).await {
+            Err(ForwardError::Gone) => {}
+            answered => return Ok(answered?),
         }
     }
     let pin = match (call.keyed_replica(&request), operation) {
@@ -131,8 +123,18 @@ fn learn_context(call: &Call, response: Response) -> Response {
     rewrite::messages(response, call.buffer_share(), Box::new(read))
 }
 
+/// Finds the process that has a task among those that are stopping.
+pub(super) async fn finishing_owner(call: &Call, request: &mut PublicRequest, probe: &Probe) -> Option<Pin> {
+    let mut probes = Vec::new();
+    for process in finishing_processes(call) {
+        probes.push(ask(call, question(request, probe), process, probe));
+    }
+    let mut answers = join_all(probes).await.into_iter();
+    answers.find_map(|(process, has_it)| has_it?.then_some(process))
+}
+
 /// Finds the replica that has a task or a context.
-async fn locate(
+pub(super) async fn locate(
     call: &Call,
     request: &mut PublicRequest,
     subject: &Subject,
@@ -196,7 +198,7 @@ fn question(request: &PublicRequest, probe: &Probe) -> PublicRequest {
     }
     asked
         .headers
-        .insert("accept", HeaderValue::from_static("application/json"));
+        .insert("accept", HeaderValue::from_static(probe.accept));
     asked
 }
 

@@ -53,8 +53,8 @@ pub(in crate::gateway) fn shared_with(peers: &Peers) -> Arc<Owners> {
 }
 
 impl Gateway {
-    /// Records the owner of a context. The other managers are told in the background.
-    pub(super) fn learn_owner(&self, context: Fingerprint, owner: Owner) {
+    /// Records the owner of a context or an MCP task. The other managers are told in the background.
+    pub(in crate::gateway) fn learn_owner(&self, context: Fingerprint, owner: Owner) {
         let is_new = self.owners.get(context) != Some(owner);
         self.owners.put(context, owner);
         if is_new {

@@ -27,11 +27,11 @@ const MESSAGE_METHODS: [&str; 4] = [
 ];
 
 /// A longer id is not looked up.
-const MAX_ID_BYTES: usize = 1024;
+pub(in crate::gateway) const MAX_ID_BYTES: usize = 1024;
 
 /// What ties a request to a replica.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(in crate::gateway) enum Subject {
     Task(String),
     Context(String),
 }
@@ -47,12 +47,13 @@ impl Subject {
 
 /// A request that reads a task, or the first task of a context.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(in crate::gateway) struct Probe {
     pub method: Method,
     pub uri: Uri,
     pub body: Bytes,
     /// The protocol version that it needs, if that may differ from the caller's.
     pub version: Option<&'static str>,
+    pub accept: &'static str,
     /// The member of the response that is present and not empty if the replica has the subject.
     evidence: &'static [&'static str],
 }
@@ -83,8 +84,23 @@ impl Operation {
 }
 
 impl Probe {
+    /// An MCP call that has a result only on a replica that has the subject.
+    pub fn of_mcp(uri: Uri, body: Bytes) -> Self {
+        Self {
+            method: Method::POST,
+            uri,
+            body,
+            version: None,
+            accept: "application/json, text/event-stream",
+            evidence: &["result"],
+        }
+    }
+
     /// Whether a response shows that the replica has the subject. There is no verdict if the replica failed.
     pub fn verdict(&self, status: StatusCode, response: &str) -> Option<bool> {
+        // In an event stream, the response is the last message.
+        let last_event = response.lines().rev().find_map(|line| line.strip_prefix("data:"));
+        let response = last_event.unwrap_or(response);
         let has_failed = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED
             || status == StatusCode::TOO_MANY_REQUESTS
             || find(response, &["error", "code"]) == Some("-32603");
@@ -169,6 +185,7 @@ fn of_rpc(uri: &Uri, method: &str, params: &str) -> Option<(Subject, Probe)> {
         uri: uri.clone(),
         body: body.to_string().into(),
         version: (method == "ListTasks").then_some("1.0"),
+        accept: "application/json",
         evidence,
     };
     Some((subject, probe))
@@ -210,6 +227,7 @@ fn of_rest(uri: &Uri, body: &str) -> Option<(Subject, Probe)> {
         uri: target.parse().ok()?,
         body: Bytes::new(),
         version: None,
+        accept: "application/json",
         evidence,
     };
     Some((subject, probe))
