@@ -53,6 +53,32 @@ class Jobs(SsoTest):
         record = self.get("audit?object=shop-release")["items"][0]
         self.assertIn("repo:acme/shop:ref:refs/heads/main (run 4711)", json.dumps(record))
 
+    def test_a_job_outlasts_a_busy_token_service(self) -> None:
+        responses = [(503, {}, {}), (429, {"Retry-After": "1"}, {}), (200, {}, {"value": self.issuer.jwt()})]
+        env = {"ACTIONS_ID_TOKEN_REQUEST_URL": self.serve(lambda _: responses.pop(0)), "ACTIONS_ID_TOKEN_REQUEST_TOKEN": "token"}
+        self.assertIn("(operator)", self.quorate(f"login --sso {self.address}", **env))
+        responses.append((429, {"Retry-After": "3600"}, {}))
+        self.assertRegex(self.quorate(f"login --sso {self.address}", 1, **env), "(?s)429.*run the job again")
+
+    def test_an_issuer_that_limits_fetches_is_left_alone_and_named_as_the_cause(self) -> None:
+        is_limited, refused = False, []
+
+        def discovery(request: BaseHTTPRequestHandler) -> tuple[int, dict[str, str], Any]:
+            if is_limited:
+                refused.append(request.path)
+                return 429, {"Retry-After": "3600"}, {}
+            return 200, {}, {"issuer": url, "jwks_uri": f"{self.issuer.url}/.well-known/jwks.json"}
+
+        url = self.serve(discovery)
+        self.add_rule("limited", RULE, issuer=url)
+        is_limited, unknown = True, self.issuer.jwt({"kid": "unknown"}, iss=url)
+        for manager in (1, 2, 3):
+            until("the cause is named", lambda manager=manager: "cannot be fetched" in self.exchange(unknown, manager).text)
+        # Without `Retry-After`, an unknown key causes another fetch after 5 s.
+        time.sleep(6)
+        self.assertEqual((self.exchange(unknown).status, len(refused)), (401, 3))
+        self.assertEqual(self.exchange(self.issuer.jwt(iss=url)).status, 201)
+
     def test_bad_jwts_get_401_and_no_token(self) -> None:
         contacted: list[str] = []
         stranger = self.serve(lambda request: (contacted.append(request.path) or 404, {}, {}))

@@ -2,13 +2,17 @@
 //!
 //! The issuer chooses further URLs, in its document and in redirects. Each of them passes the same checks as its own.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use reqwest::{Response, StatusCode, Url, header};
 use tokio::time::timeout;
 
 use super::keys::KeySet;
 use crate::{
+    backoff::retry_after,
     destinations::Destinations,
     dns,
     model::{IssuerMetadata, error_chain, issuer_url, text::sanitize},
@@ -21,6 +25,23 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 const MAX_REDIRECTS: usize = 3;
 
+/// Why a fetch failed.
+pub(super) struct FetchError {
+    /// It continues a sentence about the issuer.
+    pub why: String,
+    /// The delay that the issuer has asked for, or zero.
+    pub retry_after: Duration,
+}
+
+impl From<String> for FetchError {
+    fn from(why: String) -> Self {
+        Self {
+            why: sanitize(&why, 512),
+            retry_after: Duration::ZERO,
+        }
+    }
+}
+
 /// The parameters of one fetch.
 pub(super) struct Fetch<'a> {
     pub issuer: &'a str,
@@ -30,15 +51,12 @@ pub(super) struct Fetch<'a> {
 }
 
 impl Fetch<'_> {
-    /// The error continues a sentence about the issuer.
-    pub async fn run(&self) -> Result<(IssuerMetadata, KeySet), String> {
-        match timeout(TIMEOUT, self.metadata_and_keys()).await {
-            Ok(fetched) => fetched.map_err(|why| sanitize(&why, 512)),
-            Err(_) => Err(format!("it did not respond within {TIMEOUT:?}")),
-        }
+    pub async fn run(&self) -> Result<(IssuerMetadata, KeySet), FetchError> {
+        let fetched = timeout(TIMEOUT, self.metadata_and_keys()).await;
+        fetched.map_err(|_| format!("it did not respond within {TIMEOUT:?}"))?
     }
 
-    async fn metadata_and_keys(&self) -> Result<(IssuerMetadata, KeySet), String> {
+    async fn metadata_and_keys(&self) -> Result<(IssuerMetadata, KeySet), FetchError> {
         let location = IssuerMetadata::location(self.issuer);
         let mut response = self.get(&location).await?;
         if response.status() == StatusCode::NOT_FOUND {
@@ -117,16 +135,21 @@ impl Fetch<'_> {
     }
 }
 
-async fn read(mut response: Response) -> Result<Vec<u8>, String> {
+async fn read(mut response: Response) -> Result<Vec<u8>, FetchError> {
     if !response.status().is_success() {
-        return Err(format!("{} responded with {}", response.url(), response.status()));
+        let why = format!("{} responded with {}", response.url(), response.status());
+        let retry_after = retry_after(response.headers(), SystemTime::now()).unwrap_or_default();
+        return Err(FetchError {
+            retry_after,
+            ..FetchError::from(why)
+        });
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| error_chain(&error))? {
         body.extend_from_slice(&chunk);
         if body.len() > IssuerMetadata::MAX_RESPONSE_BYTES {
             let limit = IssuerMetadata::MAX_RESPONSE_BYTES >> 10;
-            return Err(format!("{} is larger than {limit} KiB", response.url()));
+            return Err(format!("{} is larger than {limit} KiB", response.url()).into());
         }
     }
     Ok(body)

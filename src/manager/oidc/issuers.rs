@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::{
     Verifier,
-    fetch::Fetch,
+    fetch::{Fetch, FetchError},
     jwt::{Jwt, JwtError},
     keys::KeySet,
     lock,
@@ -42,8 +42,15 @@ const COOLDOWN: Duration = Duration::from_secs(5);
 pub(super) struct Issuer {
     url: String,
     current: Mutex<CurrentKeys>,
-    /// The end of the last fetch, and whether it succeeded. The lock is held during a fetch, so concurrent requests share one.
-    last_fetch: Arc<tokio::sync::Mutex<Option<(Instant, bool)>>>,
+    /// The lock is held during a fetch, so concurrent requests share one.
+    last_fetch: Arc<tokio::sync::Mutex<Option<LastFetch>>>,
+}
+
+#[derive(Clone, Copy)]
+struct LastFetch {
+    ended: Instant,
+    /// After a failure, the delay that the issuer has asked for.
+    result: Result<(), Duration>,
 }
 
 #[derive(Default)]
@@ -90,7 +97,10 @@ impl Verifier {
     pub async fn check_issuer(&self, rule: &SsoRuleSpec) -> Result<FetchedKeys, String> {
         let unusable = |why: String| format!("cannot use the issuer `{}`: {why}", rule.issuer);
         let ca = rule.ca.as_deref().unwrap_or_default();
-        let (metadata, fetched) = self.fetch(&rule.issuer, ca).await.map_err(unusable)?;
+        let (metadata, fetched) = self
+            .fetch(&rule.issuer, ca)
+            .await
+            .map_err(|error| unusable(error.why))?;
         if fetched.keys.is_empty() {
             return Err(unusable(
                 "it publishes no RSA, P-256, P-384 or Ed25519 key for signatures".into(),
@@ -149,14 +159,18 @@ impl Verifier {
     pub(super) async fn verify(&self, jwt: &Jwt<'_>, state: &State) -> Result<Arc<KeySet>, JwtError> {
         let issuer = self.issuer(&jwt.issuer);
         let keys = issuer.keys(state);
-        match jwt.verify(&keys) {
+        let is_current = match jwt.verify(&keys) {
             // The issuer may have a new key, possibly under an old id or none.
             Err(JwtError::Signature) => self.refresh(Arc::clone(&issuer), COOLDOWN).await,
             verdict => return verdict.map(|()| keys),
-        }
+        };
         let newer = issuer.keys(&self.state());
         if Arc::ptr_eq(&keys, &newer) {
-            return Err(JwtError::Signature);
+            let why = "the JWT is not signed by a known key, and its issuer's current keys cannot be fetched: try again later, or see the manager's log";
+            return Err(match is_current {
+                true => JwtError::Signature,
+                false => JwtError::Invalid(why.into()),
+            });
         }
         jwt.verify(&newer).map(|()| newer)
     }
@@ -176,26 +190,33 @@ impl Verifier {
         join_all(refreshes).await;
     }
 
-    /// Fetches an issuer's keys, unless the last fetch ended less than `max_age` ago.
-    async fn refresh(&self, issuer: Arc<Issuer>, max_age: Duration) {
+    /// Fetches an issuer's keys, unless the last fetch ended less than `max_age` ago. Returns whether the last fetch succeeded.
+    async fn refresh(&self, issuer: Arc<Issuer>, max_age: Duration) -> bool {
         let mut last_fetch = Arc::clone(&issuer.last_fetch).lock_owned().await;
-        if let Some((ended, succeeded)) = *last_fetch {
-            let wait = if succeeded { max_age } else { max_age.min(RETRY) };
+        if let Some(LastFetch { ended, result }) = *last_fetch {
+            let wait = match result {
+                Ok(()) => max_age,
+                Err(asked) => max_age.min(RETRY).max(asked.min(REFRESH)),
+            };
             if ended.elapsed() < wait {
-                return;
+                return result.is_ok();
             }
         }
         // In a task of its own, the fetch completes and counts even if the client that caused it disconnects.
         let verifier = self.clone();
         let fetch = spawn_boxed(async move {
-            let succeeded = verifier.update(&issuer).await;
-            *last_fetch = Some((Instant::now(), succeeded));
+            let result = verifier.update(&issuer).await;
+            *last_fetch = Some(LastFetch {
+                ended: Instant::now(),
+                result,
+            });
+            result.is_ok()
         });
-        let _ = fetch.await;
+        fetch.await.unwrap_or(false)
     }
 
-    /// Returns whether the fetch succeeded.
-    async fn update(&self, issuer: &Issuer) -> bool {
+    /// The error is the delay that the issuer has asked for.
+    async fn update(&self, issuer: &Issuer) -> Result<(), Duration> {
         let ca = root_certificates(&self.state(), &issuer.url);
         match self.fetch(&issuer.url, &ca).await {
             Ok((_, fetched)) => {
@@ -203,16 +224,16 @@ impl Verifier {
                 // Waiting requests must not depend on a quorum.
                 let verifier = self.clone();
                 spawn_boxed(async move { verifier.record(fetched).await });
-                true
+                Ok(())
             }
-            Err(why) => {
+            Err(FetchError { why, retry_after }) => {
                 warn!(issuer = %issuer.url, "cannot fetch an issuer's keys, so the known ones stay in use: {why}");
-                false
+                Err(retry_after)
             }
         }
     }
 
-    async fn fetch(&self, issuer: &str, ca: &str) -> Result<(IssuerMetadata, FetchedKeys), String> {
+    async fn fetch(&self, issuer: &str, ca: &str) -> Result<(IssuerMetadata, FetchedKeys), FetchError> {
         let replaces = self.state().issuer_keys(issuer).map(|keys| keys.version);
         let destinations = &self.0.destinations;
         let fetch = Fetch {

@@ -1,11 +1,16 @@
 //! The command line's own requests to an issuer.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
-use reqwest::{Method, RequestBuilder, Url, header, redirect::Policy};
+use reqwest::{Method, RequestBuilder, Response, Url, header, redirect::Policy};
 use serde_json::Value;
+use tokio::time::sleep;
 
 use crate::{
+    backoff::retry_after,
     cli::CliError,
     dns,
     model::{IssuerMetadata, error_chain, issuer_url, text::sanitize},
@@ -13,6 +18,9 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The delays before the repeats of a `GET` that failed temporarily.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
 
 /// Starts a request that trusts the system's root certificates, and those in `ca`. HTTPS goes through `HTTPS_PROXY` if it is set.
 pub(super) fn request(method: Method, url: Url, ca: Option<&str>) -> Result<RequestBuilder, String> {
@@ -36,9 +44,35 @@ pub(super) fn request(method: Method, url: Url, ca: Option<&str>) -> Result<Requ
         .header(header::ACCEPT, "application/json"))
 }
 
+/// Only a `GET` is repeated, because an authorization code must not be used twice (RFC 6749, section 4.1.2).
+async fn send_with_retries(request: RequestBuilder) -> reqwest::Result<Response> {
+    let (client, request) = request.build_split();
+    let request = request?;
+    for delay in RETRY_DELAYS {
+        let Some(copy) = request.try_clone().filter(|copy| *copy.method() == Method::GET) else {
+            break;
+        };
+        let sent = client.execute(copy).await;
+        let asked = match &sent {
+            Ok(response) if matches!(response.status().as_u16(), 408 | 429 | 500..) => {
+                retry_after(response.headers(), SystemTime::now()).unwrap_or_default()
+            }
+            Err(error) if !error.is_timeout() => Duration::ZERO,
+            _ => return sent,
+        };
+        if asked > TIMEOUT {
+            return sent;
+        }
+        sleep(delay.max(asked)).await;
+    }
+    client.execute(request).await
+}
+
 /// Sends a request, and returns the body of a successful response.
 pub(super) async fn send(request: RequestBuilder) -> Result<Vec<u8>, String> {
-    let mut response = request.send().await.map_err(|error| error_chain(&error))?;
+    let mut response = send_with_retries(request)
+        .await
+        .map_err(|error| error_chain(&error))?;
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| error_chain(&error))? {
         body.extend_from_slice(&chunk);
@@ -72,10 +106,15 @@ pub(super) fn field(json: &[u8], name: &str) -> Option<String> {
 /// Requests the JWT of this job if it runs in GitHub Actions, and returns `None` anywhere else.
 pub(super) async fn github_jwt(audience: &str) -> Result<Option<String>, CliError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    // GitHub sets these variables only for a job that has the permission.
+    let next = match variable("ACTIONS_ID_TOKEN_REQUEST_URL") {
+        Some(_) => "run the job again",
+        None => "the job needs `permissions: id-token: write`, which pull requests from forks do not get",
+    };
     let failed = |why: String| {
         CliError::local(
             format!("cannot get this job's JWT from GitHub Actions: {why}"),
-            "the job needs `permissions: id-token: write`, which pull requests from forks do not get",
+            next,
         )
     };
     let (Some(url), Some(token)) = (
