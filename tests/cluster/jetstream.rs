@@ -246,6 +246,30 @@ async fn a_full_account_is_reported_as_a_full_mailbox() {
     assert_eq!(refusal.code(), Some("mailbox_full"), "{refusal}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs NATS"]
+async fn a_sealed_stream_is_a_refusal_and_not_an_unknown_outcome() {
+    let mut servers = NatsServers::new();
+    (0..3).for_each(|at| servers.run(at, true));
+    let topics = format!("[{}]", servers.topics("ticks.>", "TICKS"));
+    let cluster = Cluster::of(1).set("hub.topics", topics).start().await;
+    let nats = servers.client().await;
+    create_stream(&cluster, &nats, "TICKS", 3).await;
+    send(&cluster, vec![tick("before")]).await;
+    let is_sealed = async || {
+        let Some(mut info) = ask(&nats, "STREAM.INFO.TICKS", json!({})).await else {
+            return false;
+        };
+        info["config"]["sealed"] = true.into();
+        ask(&nats, "STREAM.UPDATE.TICKS", info["config"].take())
+            .await
+            .is_some()
+    };
+    cluster.eventually("the stream is sealed", is_sealed).await;
+    let words = "is rejected: NATS error: invalid operation on sealed stream";
+    refused(&cluster, "topic:ticks.eur", "not_listening", words).await;
+}
+
 async fn subscribers_get_what_is_theirs_once(cluster: &Cluster, reader: &mut Reader) {
     let first = send(cluster, vec![message("topic:ticks.usd", "early")])
         .await

@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{NatsLogin, NatsSettings, nats::ANSWER};
-use crate::dns;
+use crate::{dns, model::text::sanitize};
 
 /// The shortest time between two rounds of connection attempts.
 const RETRY: Duration = Duration::from_millis(500);
@@ -95,6 +95,11 @@ async fn connect(
         .ping_interval(ANSWER)
         .tls_server_name(server.host())
         .event_callback(move |event| {
+            // NATS reports a missing permission only in this way. The request itself just times out.
+            if let Event::ServerError(error) = &event {
+                let error = sanitize(&error.to_string(), 300);
+                tracing::warn!(%error, "NATS refused an operation: check the user's permissions and the account's limits");
+            }
             if matches!(event, Event::Disconnected | Event::Closed) {
                 lost.cancel();
             }

@@ -27,6 +27,8 @@ pub(super) const NO_SUCH_STREAM: u32 = 10059;
 const TOO_LARGE: u32 = 10054;
 const NOT_STORED: u32 = 10077;
 const ACCOUNT_FULL: u32 = 10002;
+const WRONG_STREAM: u32 = 10060;
+const SEALED: u32 = 10109;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct ApiError {
@@ -233,6 +235,9 @@ impl NatsStream {
             TOO_LARGE => HubErrorKind::TooLarge,
             ACCOUNT_FULL => HubErrorKind::MailboxFull,
             NOT_STORED if error.description.contains("maximum") => HubErrorKind::MailboxFull,
+            // Sending the message again cannot help.
+            WRONG_STREAM | SEALED => return Err(self.settings.unfit(error.words())),
+            // Other errors can be those of one server, while the others store the message.
             _ => return Err(self.unknown(error.words())),
         };
         let (name, words) = (&self.settings.name, error.words());
