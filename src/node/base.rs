@@ -105,7 +105,8 @@ impl Base {
             peers: peers.clone(),
             fatal,
         };
-        let (consensus, mut running) = Consensus::start(options).await?;
+        let (consensus, mut running) =
+            Consensus::start_at(options, config.advertise_interface.is_some()).await?;
         known.ask(&consensus);
         authority::answer(&peers, &identity.keyring, &consensus);
         running.mind_room(config.data_dir.clone(), gauge(config.data_dir.clone()));

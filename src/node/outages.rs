@@ -48,7 +48,7 @@ impl Outages {
             Some(News::Began(outage)) => warn!(
                 outage,
                 "there is no quorum: nothing can be changed until {} of the {} voters can reach each other; start \
-                 the managers that are down",
+                 the managers that are down, and check whether their addresses have changed",
                 voters().count() / 2 + 1,
                 voters().count()
             ),

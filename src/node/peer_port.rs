@@ -128,7 +128,7 @@ impl Port {
     ) {
         loop {
             let (stream, from) = match listener.accept().await {
-                Ok(accepted) => accepted,
+                Ok((stream, from)) => (stream, quorate_runtime::interfaces::unmapped(from)),
                 Err(error) => {
                     // Out of descriptors, say: waiting helps, ending does not.
                     warn!(%error, "cannot accept a peer connection");

@@ -4,6 +4,7 @@
 //! graceful shutdown, and the second exits immediately. A manager that cannot continue safely exits even if other threads
 //! hang. The work of each process is in [`node`](crate::node) and [`runner`](crate::runner).
 
+mod address;
 mod args;
 mod as_agent;
 mod counter;
@@ -47,7 +48,7 @@ const BLOCKING_PART: u64 = 4;
 
 /// Runs a manager until it is told to stop; gives its exit code.
 pub fn manager(args: &ManagerArgs) -> u8 {
-    match configured::<ManagerConfig>(&args.settings, || args.sources()) {
+    match configured::<ManagerConfig>(&args.settings, || address::followed(|| args.sources())) {
         Ok(Some((config, layers))) => run_manager(config, layers),
         Ok(None) => end::OK,
         Err(code) => code,
@@ -98,6 +99,13 @@ fn run_manager(config: ManagerConfig, layers: LocalLayers) -> u8 {
         spawn_boxed(metrics.clone().upkeep());
         spawn_boxed(memory::release_periodically());
         let render = Arc::new(move || metrics.render());
+        let watch = address::AddressWatch::start(&config).await?;
+        let (moved, mut has_moved) = tokio::sync::oneshot::channel();
+        let stop = shutdown.clone();
+        spawn_boxed(async move {
+            let _ = moved.send(address::changed(watch).await);
+            stop.cancel();
+        });
         let ran = counting_repeats(node::run_until_drained(
             config,
             Some(layers),
@@ -107,7 +115,10 @@ fn run_manager(config: ManagerConfig, layers: LocalLayers) -> u8 {
             shutdown,
         ))
         .await;
-        Ok(ran.map_or_else(|error| end::failed(&error, end::of_node(&error)), |()| end::OK))
+        match ran {
+            Err(error) => Ok(end::failed(&error, end::of_node(&error))),
+            Ok(()) => has_moved.try_recv().map_or(Ok(end::OK), Err),
+        }
     };
     block_on(Builder::new_multi_thread(), manager)
 }

@@ -7,7 +7,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
     time::Duration,
 };
 
@@ -18,25 +18,43 @@ use hickory_resolver::{
     proto::rr::Name,
     system_conf::parse_resolv_conf,
 };
-use nix::net::if_::if_nametoindex;
+use nix::{
+    net::if_::if_nametoindex,
+    sys::socket::{setsockopt, sockopt::Ipv6V6Only},
+};
 use reqwest::dns::{Addrs, Resolve, Resolving};
 use tokio::{
     fs,
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     time::timeout,
 };
 
 /// The number of name servers that are tried, as in resolv.conf(5).
 const MAX_SERVERS: usize = 3;
 
+/// The length of a listener's queue. The kernel caps it at `net.core.somaxconn`.
+const BACKLOG: u32 = 4096;
+
 /// Connects to the first address of `host:port` that accepts.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     TcpStream::connect(&*lookup(address).await?).await
 }
 
-/// Listens on the first address of a host that can be bound.
+/// Listens on the first address of a host that can be bound. `::` stands for both IP families, as far as the kernel has them.
 pub async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
-    TcpListener::bind(&*resolve(host, port).await?).await
+    let addresses = resolve(host, port).await?;
+    let everywhere = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
+    if addresses != [everywhere] {
+        return TcpListener::bind(&*addresses).await;
+    }
+    let Ok(socket) = TcpSocket::new_v6() else {
+        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await;
+    };
+    // The default depends on `net.ipv6.bindv6only`; see ipv6(7).
+    setsockopt(&socket, Ipv6V6Only, &false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(everywhere)?;
+    socket.listen(BACKLOG)
 }
 
 /// Resolves `host:port`.

@@ -8,6 +8,7 @@
 //! | `rate_limit` | token-bucket rate limits | |
 //! | `destinations` | checks which addresses a manager may connect to on a user's behalf | `dns` |
 //! | `machine` | the resource limits of this process: open files, threads, memory and disk | |
+//! | `interfaces` | this machine's IP addresses | |
 //! | `task` | spawns boxed tasks, to save compile time | |
 //! | `wire` | length-prefixed frames, and stream multiplexing over one connection | |
 //! | `config` | loads the configuration of managers and runners from files, the environment and flags | |
@@ -22,6 +23,8 @@ pub mod config;
 pub mod destinations;
 #[doc(hidden)]
 pub mod dns;
+#[doc(hidden)]
+pub mod interfaces;
 pub mod machine;
 pub mod otlp;
 pub mod rate_limit;

@@ -197,6 +197,12 @@ impl Consensus {
     /// # Errors
     /// [`StartError`]: this manager must not go on with what is stored.
     pub async fn start(options: Options) -> Result<(Self, Running), StartError> {
+        Self::start_at(options, false).await
+    }
+
+    /// Like [`Self::start`]. With `is_detected`, no operator has chosen the addresses, so an older copy may not announce them.
+    #[doc(hidden)]
+    pub async fn start_at(options: Options, is_detected: bool) -> Result<(Self, Running), StartError> {
         let Options {
             info,
             stores,
@@ -272,7 +278,7 @@ impl Consensus {
             spawn_boxed(status::run(core.clone())),
             spawn_boxed(status::run_leadership(core.clone())),
             spawn_boxed(role::run(core.raft.clone(), role_sender, fatal.clone())),
-            spawn_boxed(bootstrap::run(core.clone(), first, info, fatal)),
+            spawn_boxed(bootstrap::run(core.clone(), first, info, is_detected, fatal)),
             spawn_boxed(bootstrap::found(handle.clone(), bootstrap)),
             spawn_boxed(show_objects(handle.clone())),
             spawn_boxed(clocks::run(core.clone())),

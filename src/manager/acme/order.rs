@@ -163,7 +163,7 @@ impl Issuer {
     async fn validate(&self, host: &HostName) -> Result<Order, OrderError> {
         if self.settings.http_listen.is_none() {
             return Err(OrderError::refused(
-                "the challenge needs a plain HTTP listener: run `quorate cluster settings gateway.http_listen=0.0.0.0:80`",
+                "the challenge needs a plain HTTP listener: run `quorate cluster settings 'gateway.http_listen=[::]:80'`",
             ));
         }
         let mut order = self.begin(host).await?;

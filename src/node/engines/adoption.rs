@@ -1,7 +1,8 @@
 //! Builds the adopter from the effective settings (the binary, join tokens and the managers' addresses), and follows their changes.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use quorate_runtime::interfaces;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
@@ -83,6 +84,16 @@ pub(in crate::node) fn program(config: &AdoptionConfig) -> Result<Option<Program
     }
 }
 
+/// This manager's session address on its own network, if it advertises that of a NAT router, which may not loop back.
+fn private_address(consensus: &Consensus) -> Option<String> {
+    let status = consensus.status();
+    let advertised: SocketAddr = status.managers.get(&status.id)?.info.session.parse().ok()?;
+    if interfaces::is_local(advertised.ip()) {
+        return None;
+    }
+    Some(SocketAddr::new(interfaces::default_address()?.ip, advertised.port()).to_string())
+}
+
 /// Brings `program` in as configured.
 fn adopter(
     config: &AdoptionConfig,
@@ -96,7 +107,9 @@ fn adopter(
         if !configured.is_empty() {
             return configured.clone();
         }
-        consensus.session_addresses()
+        let mut addresses = consensus.session_addresses();
+        addresses.extend(private_address(&consensus));
+        addresses
     };
     let ticket = move || {
         let token = JoinToken::generate(keyring.ca().fingerprint()).ok()?;

@@ -25,6 +25,9 @@ pub struct ManagerConfig {
     /// How long calls in flight may delay a stop on SIGTERM.
     #[serde(with = "duration")]
     pub drain_on_stop: Duration,
+    /// The network interface whose address replaces an advertised IP address that the machine no longer has.
+    #[serde(default)]
+    pub advertise_interface: Option<String>,
     pub api: ApiConfig,
     pub gateway: GatewayConfig,
     #[serde(default)]
@@ -290,6 +293,7 @@ impl Default for ManagerConfig {
             data_dir: "/var/lib/quorate/manager".into(),
             name: machine_name("manager"),
             drain_on_stop: Duration::from_secs(120),
+            advertise_interface: None,
             api: ApiConfig {
                 listen: Address::new("0.0.0.0", 7400),
                 advertise: None,
@@ -389,6 +393,7 @@ impl Layered for ManagerConfig {
                 listen: Some(address()),
                 ..defaults.adoption
             },
+            advertise_interface: Some("eth0".into()),
             gateway: GatewayConfig::complete(),
             acme: AcmeConfig::complete(),
             backups: BackupsConfig::complete(),

@@ -42,7 +42,7 @@ pub(in crate::api) fn health_of(
             ),
         ),
     ];
-    checks.extend(managers_checks(status, managers, has_quorum));
+    checks.extend(managers_checks(state, status, managers, has_quorum));
     checks.extend(room_checks(managers));
     checks.extend(blobs_checks(state));
     checks.extend(saves_checks(state));
@@ -80,10 +80,32 @@ fn lines(name: &str, wrong: impl Iterator<Item = String>, well: Option<String>) 
     checks
 }
 
-fn managers_checks(status: &Status, managers: &[ManagerView], has_quorum: bool) -> Vec<Check> {
+/// The IP address of the runner that `setup` or `join` started beside a manager, if it is not the manager's registered one.
+fn new_address(state: &State, manager: &ManagerView) -> Option<std::net::IpAddr> {
+    let ip = |text: &str| Some(text.parse::<std::net::SocketAddr>().ok()?.ip());
+    let (id, registered) = (manager.id.to_string(), ip(&manager.peer)?);
+    let runner = state.containers(None).find(|one| {
+        // Only a token can vouch that the runner is on a manager's machine.
+        one.labels.get("manager-id") == Some(id.as_str())
+            && one.holder().is_some()
+            && one
+                .labels
+                .iter()
+                .any(|(key, _, source)| key == "manager" && source == crate::model::LabelSource::Token)
+    })?;
+    ip(runner.address.as_deref()?).filter(|now| *now != registered)
+}
+
+fn managers_checks(state: &State, status: &Status, managers: &[ManagerView], has_quorum: bool) -> Vec<Check> {
     let unwell = managers.iter().filter_map(|manager| {
         let (ManagerView { id, peer, .. }, reason) = (manager, manager.reason.as_ref()?);
-        let away = format!("manager {id} {reason} at {peer}: start it, or check its log and the network");
+        let away = match new_address(state, manager) {
+            None => format!("manager {id} {reason} at {peer}: start it, or check its log and the network"),
+            Some(now) => format!(
+                "manager {id} {reason} at {peer}, and its machine connects from {now}: if that address is new, repeat its \
+                 `quorate setup` or `quorate join` command with `--address {now}`; otherwise start it, or check its log"
+            ),
+        };
         Some(if manager.answered {
             format!("manager {id} {reason}: it must be able to reach a majority of the voters; check its log")
         } else if has_quorum {

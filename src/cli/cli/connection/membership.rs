@@ -9,7 +9,7 @@ use std::{
 use tokio::time::timeout;
 
 use super::contexts::{self, Contexts};
-use crate::{client::Client, model::Name};
+use crate::{client::Client, config::Address, model::Name};
 
 /// The time between two checks. The modification time of the contexts' file records the last one.
 const INTERVAL: Duration = Duration::from_secs(600);
@@ -57,7 +57,8 @@ async fn update(client: &Client, name: &Name, path: &Path) -> Option<()> {
 
 /// The new endpoints, if they differ. Endpoints that are still members keep their order.
 ///
-/// A context that names no member's own address leads through a load balancer or a tunnel, and is left alone.
+/// A context that names no member's own address leads through a load balancer or a tunnel, and is left alone. A loopback
+/// address beside other members is how a machine reaches its own manager, and stays.
 fn changed(endpoints: &[String], members: &[&str]) -> Option<Vec<String>> {
     let address = |endpoint: &str| {
         endpoint
@@ -65,11 +66,14 @@ fn changed(endpoints: &[String], members: &[&str]) -> Option<Vec<String>> {
             .trim_end_matches('/')
             .to_owned()
     };
-    let mut next = endpoints.to_vec();
-    next.retain(|endpoint| members.contains(&address(endpoint).as_str()));
-    if next.is_empty() {
+    let is_member = |endpoint: &String| members.contains(&address(endpoint).as_str());
+    if !endpoints.iter().any(is_member) {
         return None;
     }
+    let is_loopback = |text: &str| text.parse::<Address>().is_ok_and(|address| address.is_loopback());
+    let keeps_loopback = !members.iter().copied().any(is_loopback);
+    let mut next = endpoints.to_vec();
+    next.retain(|endpoint| is_member(endpoint) || keeps_loopback && is_loopback(&address(endpoint)));
     for member in members {
         if !next.iter().any(|endpoint| address(endpoint) == *member) {
             next.push(format!("https://{member}"));
@@ -92,5 +96,10 @@ mod tests {
         assert_eq!(follow("https://b:1/ https://a:1"), None);
         assert_eq!(follow("https://balancer:443"), None);
         assert_eq!(follow("http://a:1"), None);
+        assert_eq!(follow("https://127.0.0.1:1"), None);
+        assert_eq!(
+            follow("127.0.0.1:1 a:1").as_deref(),
+            Some("127.0.0.1:1 a:1 https://b:1")
+        );
     }
 }

@@ -41,6 +41,12 @@ pub struct ContainerView {
     /// Set if a second runner is known to use this runner's key: the evidence, and the second runner's address. It remains set
     /// until a runner joins again.
     pub cloned: Option<String>,
+    /// The number of the runner's latest admitted start; 0 before the first. An older copy of its data directory has a lower one.
+    #[serde(default)]
+    pub start_number: u64,
+    /// Identifies the boot of the machine and the data directory of that start; null if unknown.
+    #[serde(default)]
+    pub start_lock: Option<String>,
     /// The reason why a manager cut off the container's runner; null if none has. It remains set until the runner restarts.
     pub cut_off: Option<String>,
     /// The machine that hosts the container: its label `quorate.machine`, or else what its runner reports. Null if unknown.
@@ -110,6 +116,9 @@ impl ContainerView {
             cordoned: container.cordoned.clone(),
             drain: container.drain.clone(),
             cloned: container.cloned.clone(),
+            start_number: container.starts.number,
+            start_lock: (container.starts.shown.lock != 0)
+                .then(|| format!("{:016x}", container.starts.shown.lock)),
             cut_off: container.cut_off.clone(),
             machine: container.machine().map(str::to_owned),
             engine: container.engine.as_ref().map(|place| place.engine),

@@ -17,7 +17,10 @@ use crate::{
         core::Core,
         error::MembershipError,
         handle::MembershipRequest,
-        replication::{requests::Join, runtime::blocking},
+        replication::{
+            requests::{Join, StatusRequest},
+            runtime::blocking,
+        },
         storage::durable::sync_dir,
     },
     model::{ManagerId, Member, PeerInfo},
@@ -38,8 +41,8 @@ const CHECK: Duration = Duration::from_secs(2);
 /// The file in the log's directory that exists from before the first request until the change is confirmed.
 const MARKER: &str = "address-change";
 
-/// Returns once the membership has this manager at `info`.
-pub(super) async fn announce(core: &Core, info: PeerInfo) {
+/// Returns once the membership has this manager at `info`. `is_detected` says that no operator has chosen these addresses.
+pub(super) async fn announce(core: &Core, info: PeerInfo, is_detected: bool) {
     let (id, began) = (core.me.id, Instant::now());
     let member = Member {
         info,
@@ -51,7 +54,13 @@ pub(super) async fn announce(core: &Core, info: PeerInfo) {
     }
     set_marker(core, true).await;
     while let Some(known) = core.member(id) {
-        let why = match request(core, &member).await {
+        let attempt = async {
+            if is_detected && known.info.peer != member.info.peer {
+                check_log_is_complete(core).await?;
+            }
+            request(core, &member).await
+        };
+        let why = match attempt.await {
             Ok(()) if !is_outdated() => break,
             Ok(()) => "the leader has not applied the change; it needs version 0.3 or later".to_owned(),
             Err(why) => why,
@@ -62,6 +71,34 @@ pub(super) async fn announce(core: &Core, info: PeerInfo) {
         sleep((began.elapsed() / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
     }
     set_marker(core, false).await;
+}
+
+/// Fails if the leader has seen a longer log of this manager. A clone must not replace an original that is only switched off.
+async fn check_log_is_complete(core: &Core) -> Result<(), String> {
+    let id = core.me.id;
+    if core.leader() == Some(id) {
+        return Ok(());
+    }
+    for other in core.peers.others().into_keys() {
+        // Only the leader responds.
+        let question = StatusRequest(core.rooms.own());
+        let Ok(status) = core.peers.ask(other, &question, CHECK).await else {
+            continue;
+        };
+        let own = core.raft.metrics().borrow_watched().last_log_index;
+        if status.managers.get(&id).is_some_and(|known| known.applied > own) {
+            return Err(format!(
+                "this is an older copy of manager {id}: run `sudo quorate leave --local --force` here; if it is the original, \
+                 repeat its `quorate setup` or `quorate join` command with --address"
+            ));
+        }
+        return Ok(());
+    }
+    Err(
+        "no leader responds: if the other managers have new addresses too, give them their old ones, or see \
+         `quorate cluster recover --help`"
+            .into(),
+    )
 }
 
 /// Creates or removes the marker durably. A failure does not stop the change, which needs the marker only if it is interrupted.
@@ -151,13 +188,15 @@ impl Core {
             matches!(found, Ok(Ok(incarnation)) if incarnation == member.incarnation)
         };
         let (old, new) = (&known.info.peer, &member.info.peer);
+        // The only manager has made the request itself, and may be unable to reach its own address through NAT.
+        let needs_check = old != new && self.members().1.len() > 1;
         // A copy of the data directory must not replace a manager that is still running.
-        if old != new && is_at(&known.info).await && !are_aliases(old, new).await {
+        if needs_check && is_at(&known.info).await && !are_aliases(old, new).await {
             return Err(MembershipError::Conflict(format!(
                 "manager {id} still responds at {old}"
             )));
         }
-        if old != new && !is_at(&member.info).await {
+        if needs_check && !is_at(&member.info).await {
             return Err(MembershipError::Conflict(format!(
                 "the leader cannot reach manager {id} at {new}"
             )));

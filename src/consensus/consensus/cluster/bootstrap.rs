@@ -43,13 +43,25 @@ pub enum BootstrapMode {
 }
 
 /// Brings this manager into a cluster, and from then on watches whether it still belongs there.
-pub(in crate::consensus) async fn run(core: Arc<Core>, first: BootstrapMode, info: PeerInfo, fatal: Fatal) {
+pub(in crate::consensus) async fn run(
+    core: Arc<Core>,
+    first: BootstrapMode,
+    info: PeerInfo,
+    is_detected: bool,
+    fatal: Fatal,
+) {
     let come_in = match first {
         BootstrapMode::Form(peers) => form(&core, peers).await,
         BootstrapMode::Join(peers) => join(&core, peers, info.clone()).await,
     };
     match come_in {
-        Ok(()) => tokio::join!(address::announce(&core, info), watch_removal(core.clone(), fatal)).1,
+        Ok(()) => {
+            tokio::join!(
+                address::announce(&core, info, is_detected),
+                watch_removal(core.clone(), fatal)
+            )
+            .1
+        }
         Err(why) => fatal(Halt::Consensus(why)),
     }
 }

@@ -238,7 +238,10 @@ impl<R: StateHandle> Attempt<R> {
         let managers = managers.into_iter().collect::<Vec<_>>().join(", ");
         let adopted = brought || self.was_adopted();
         let reason = if adopted {
-            format!("the installed runner is running but has no session: check that it can reach {managers}")
+            format!(
+                "the installed runner is running but has no session: the firewall must let Docker's bridges \
+                 (docker0, br-*) reach {managers}"
+            )
         } else {
             "the container has its own runner, which has not joined: check that runner's log".to_owned()
         };

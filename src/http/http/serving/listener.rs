@@ -45,7 +45,7 @@ impl Listener {
         match self {
             Self::Tcp(listener, _) => {
                 let (stream, from) = listener.accept().await?;
-                Ok((Accepted::Tcp(stream), Some(from.ip())))
+                Ok((Accepted::Tcp(stream), Some(from.ip().to_canonical())))
             }
             Self::Unix(socket) => {
                 let (stream, _) = socket.listener.accept().await?;

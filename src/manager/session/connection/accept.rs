@@ -172,7 +172,7 @@ async fn accept(
     let mut callers = select_all(callers);
     while let Some(accepted) = callers.next().await {
         let (stream, address) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((stream, from)) => (stream, super::source::normalize(from, &core.consensus)),
             Err(error) => {
                 warn!(%error, "cannot accept a connection to the session port");
                 sleep(AFTER_FAILURE).await;

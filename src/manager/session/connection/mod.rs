@@ -10,3 +10,4 @@ pub(super) mod pacer;
 pub(super) mod rebalance;
 pub(super) mod registry;
 pub(super) mod serve;
+mod source;

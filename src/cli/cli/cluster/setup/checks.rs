@@ -1,13 +1,12 @@
 //! The checks that run before `setup` or `join` changes anything: addresses, ports, clocks, DNS and Docker.
 
 use std::{
-    fs, io,
+    io,
     net::IpAddr,
     path::Path,
     time::{Duration, SystemTime},
 };
 
-use nix::ifaddrs::getifaddrs;
 use tokio::{net::UnixStream, time::timeout};
 
 use super::step;
@@ -26,26 +25,6 @@ pub(super) const MANAGER_SKEW: Duration = Duration::from_secs(6);
 
 /// A runner's clock matters only for certificates and log times.
 pub(super) const WORKER_SKEW: Duration = Duration::from_secs(60);
-
-/// The IPv4 address of the interface with the default route, or else of the only plausible interface.
-pub(super) fn default_address() -> Option<IpAddr> {
-    let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-    let routes = routes
-        .lines()
-        .map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let mut defaults =
-        routes.filter(|fields| fields.get(1) == Some(&"00000000") && fields.get(7) == Some(&"00000000"));
-    let default = defaults.next().map(|fields| fields[0].to_owned());
-    let is_wanted = |name: &str| match &default {
-        Some(default) => name == default,
-        None => !["docker", "br-", "veth"]
-            .iter()
-            .any(|kind| name.starts_with(kind)),
-    };
-    let interfaces = getifaddrs().ok()?.filter(|one| is_wanted(&one.interface_name));
-    let mut addresses = interfaces.filter_map(|one| Some(one.address?.as_sockaddr_in()?.ip()));
-    addresses.find(|address| !address.is_loopback()).map(IpAddr::V4)
-}
 
 /// Checks that this machine can listen on a port.
 pub(super) async fn port_is_free(host: &str, port: u16, purpose: &str, remedy: &str) -> Result<(), CliError> {
@@ -84,7 +63,8 @@ pub(super) async fn reach(sessions: &[String], ca: Fingerprint) -> Result<(Strin
         return Err(CliError::local(
             format!("cannot reach any manager of the token's cluster ({failures})"),
             "check that the managers run, that firewalls let this machine connect to those ports, and that its clock is right; \
-             if the managers' addresses have changed, get a new token with `quorate invite`",
+             if the managers' addresses have changed, get a new token with `quorate invite`; if they have another address from \
+             here, add `--endpoint HOST:7400`",
         ));
     };
     if !failures.is_empty() {

@@ -17,11 +17,14 @@ const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// The limit on containers for images, Dockerfiles and Compose files, on all machines together.
 const MAX_IMAGE_CONTAINERS: u32 = 100;
 
+/// The settings of the gateway's ports, in the order in which an invitation lists them.
+pub(super) const GATEWAY_PORTS: [&str; 2] = ["gateway.listen", "gateway.http_listen"];
+
 /// Settings that only a new cluster gets.
 const INITIAL: [(&str, &str); 3] = [
     (crate::model::READMIT_SETTING, "auto"),
     ("adoption.enabled", "true"),
-    ("gateway.listen", "0.0.0.0:7404"),
+    ("gateway.listen", "[::]:7404"),
 ];
 
 /// The options of `setup` that become cluster settings.
@@ -59,8 +62,8 @@ impl SettingsOptions {
         if let Some(domain) = &self.domain {
             set("gateway.domain", domain);
             set("gateway.url", &format!("https://{domain}"));
-            set("gateway.listen", "0.0.0.0:443");
-            set("gateway.http_listen", "0.0.0.0:80");
+            set("gateway.listen", "[::]:443");
+            set("gateway.http_listen", "[::]:80");
             if !self.no_acme {
                 set("acme.directory", self.acme.as_deref().unwrap_or(LETS_ENCRYPT));
             }

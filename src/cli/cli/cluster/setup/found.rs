@@ -8,6 +8,7 @@ use std::{
 
 use clap::Args;
 use nix::unistd::Uid;
+use quorate_runtime::interfaces;
 use serde::Serialize;
 use tokio::time::sleep;
 
@@ -105,9 +106,9 @@ fn check_membership(plan: &Plan) -> Result<(), CliError> {
 }
 
 async fn check_gateway(settings: &BTreeMap<String, String>) -> Result<(), CliError> {
-    for key in ["gateway.listen", "gateway.http_listen"] {
+    for key in defaults::GATEWAY_PORTS {
         if let Some(address) = settings.get(key).and_then(|text| text.parse::<Address>().ok()) {
-            let remedy = format!("choose another port with `--set {key}=0.0.0.0:PORT`");
+            let remedy = format!("choose another port with `--set '{key}=[::]:PORT'`");
             checks::port_is_free(address.host(), address.port(), "the gateway", &remedy).await?;
         }
     }
@@ -151,7 +152,10 @@ fn is_at_home() -> bool {
 /// Logs this user in with the manager's first admin token, or uses the current login if that token was removed.
 async fn admin(global: &Global, plan: &Plan, ca: String) -> Result<(Client, Option<String>), CliError> {
     let file = plan.host.data_dir(Service::Manager)?.join(ADMIN_TOKEN_FILE);
-    let endpoints = vec![format!("https://{}", plan.address("api"))];
+    // With the advertised address, the login follows the cluster's membership.
+    let addresses = [plan.local_address("api"), plan.address("api")];
+    let mut endpoints = addresses.map(|address| format!("https://{address}")).to_vec();
+    endpoints.dedup();
     let first = files::read(&file).ok();
     let token = match &first {
         Some(token) => Some(token.clone()),
@@ -193,7 +197,8 @@ pub(in crate::cli) async fn run(global: &Global, args: &SetupArgs, output: &Outp
     args.restore.check(&plan, record.as_ref(), options.foreground)?;
     let mut restore = record.as_ref().and_then(|record| record.restore);
     let is_new = restore == Some(RestoreStep::Started) || !plan.host.has_identity(Service::Manager)?;
-    let is_finished = !is_new && record.is_some_and(|record| record.ca.is_some());
+    let recorded_ca = record.and_then(|record| record.ca);
+    let is_finished = !is_new && recorded_ca.is_some();
     if is_new {
         restore = args.restore.source.is_some().then_some(RestoreStep::Done);
     }
@@ -206,7 +211,8 @@ pub(in crate::cli) async fn run(global: &Global, args: &SetupArgs, output: &Outp
             "use `-o json`, or pass your own public key with --backup-recipient",
         ));
     }
-    plan.add_manager(options, checks::default_address(), &[]).await?;
+    plan.add_manager(options, interfaces::default_address(), &[])
+        .await?;
     let settings = match gets_defaults {
         true => defaults::with_initial(&requested),
         false => requested,
@@ -217,25 +223,27 @@ pub(in crate::cli) async fn run(global: &Global, args: &SetupArgs, output: &Outp
     if let Some(domain) = &args.settings.domain {
         checks::domain_resolves(domain).await;
     }
-    let sessions = [plan.address("sessions")];
+    let sessions = [plan.local_address("sessions")];
     if options.dry_run {
         let keys: Vec<_> = settings.keys().map(String::as_str).collect();
         let more = format!("It would store these cluster settings: {}.\n", keys.join(", "));
         return plan.describe(&sessions, if keys.is_empty() { "" } else { &more }, output);
     }
+    let begun = plan.record(MachineRole::Founder);
+    let record = |ca| Record {
+        ca,
+        restore,
+        ..begun.clone()
+    };
     // A supervisor repeats this command at each boot, and its log must not collect admin tokens.
     if is_finished && options.foreground {
         step(
             "this machine is set up; change settings with `quorate cluster settings`, and get tokens with `quorate invite`",
         );
+        plan.host.write_record(&record(recorded_ca))?;
         return plan.resume(&sessions).await;
     }
 
-    let record = |ca| Record {
-        role: MachineRole::Founder,
-        ca,
-        restore,
-    };
     match (is_new, restore) {
         (true, Some(_)) => args.restore.run(&mut plan).await?,
         (true, None) => plan.host.write_record(&record(None))?,

@@ -57,6 +57,12 @@ pub(super) struct Record {
     pub ca: Option<String>,
     #[serde(default)]
     pub restore: Option<RestoreStep>,
+    /// Whether a later run may offer a Docker Engine that it finds. Version 0.3 did not record `--no-docker`, so it may not.
+    #[serde(default)]
+    pub looks_for_docker: bool,
+    /// The values of `join --endpoint`.
+    #[serde(default)]
+    pub endpoints: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,7 +180,12 @@ impl Host {
 
     pub fn write_record(&self, record: &Record) -> Result<(), CliError> {
         let text = serde_json::json!(record).to_string();
-        write(&self.etc("setup.json"), &text, Access::Public)
+        let path = self.etc("setup.json");
+        // A machine with a full disk must still start.
+        if files::read(&path).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        write(&path, &text, Access::Public)
     }
 
     pub fn remove_record(&self) -> Result<(), CliError> {
@@ -264,7 +275,7 @@ pub(super) fn put(table: &mut Table, key: &str, value: Option<Value>) {
     }
 }
 
-fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, CliError> {
+pub(super) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, CliError> {
     let text = files::read(path).map_err(|error| file_error("read", path, &error))?;
     serde_json::from_str(&text).map_err(|error| file_error("read", path, &error))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::plan::MANAGER_LABEL;
+use super::{defaults::GATEWAY_PORTS, plan::MANAGER_LABEL};
 use crate::{
     cli::{CliError, Context, output::all_pages},
     client::{
@@ -115,8 +115,7 @@ async fn admin_token(client: &Client, seconds: u64) -> Result<NewToken, CliError
 
 async fn gateway_ports(client: &Client) -> Result<Vec<u16>, CliError> {
     let values = client.settings().await?.values;
-    let listeners =
-        ["gateway.listen", "gateway.http_listen"].map(|key| values.get(key)?.parse::<Address>().ok());
+    let listeners = GATEWAY_PORTS.map(|key| values.get(key)?.parse::<Address>().ok());
     Ok(listeners.iter().flatten().map(Address::port).collect())
 }
 

@@ -1,14 +1,17 @@
 //! `quorate join`: makes this machine a worker or a manager of an existing cluster.
 
 use clap::Args;
+use quorate_runtime::interfaces;
 use serde_json::json;
 
 use super::{
     MachineOptions, checks,
+    defaults::GATEWAY_PORTS,
     host::{MachineRole, Record, Service},
     invite,
+    membership::Inquiry,
     plan::Plan,
-    step,
+    ports, step,
 };
 use crate::{
     cli::{CliError, Global, output::Output},
@@ -19,7 +22,8 @@ use crate::{
 /// The arguments of `quorate join`.
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// Token from `quorate setup` or `quorate invite`, or `-` for standard input; --token-file reads it from a file
+    /// Token from `quorate setup` or `quorate invite`, or `-` for standard input; --token-file reads it from a file,
+    /// and --endpoint replaces the managers' addresses in it
     #[arg(id = "invitation", value_name = "TOKEN")]
     token: Option<String>,
     /// Join as a manager, which also runs agents; this needs a token for managers
@@ -30,8 +34,8 @@ pub struct JoinArgs {
 }
 
 /// Returns the token for the manager, if this machine becomes one, and that for the runner.
-fn tokens(invitation: &Invitation, as_manager: bool) -> Result<(Option<&JoinToken>, &JoinToken), CliError> {
-    let (what, next) = match (&invitation.admission, as_manager) {
+fn tokens(admission: &Admission, as_manager: bool) -> Result<(Option<&JoinToken>, &JoinToken), CliError> {
+    let (what, next) = match (admission, as_manager) {
         (Admission::Manager { manager, runner }, true) => return Ok((Some(manager), runner)),
         (Admission::Worker(runner), false) => return Ok((None, runner)),
         (Admission::Manager { .. }, false) => (
@@ -111,8 +115,8 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
                 "pass the one that `quorate setup` or `quorate invite` has printed",
             )
         })?;
-    let invitation = invite::read(&text)?;
-    let (manager_token, runner_token) = tokens(&invitation, args.manager)?;
+    let mut invitation = invite::read(&text)?;
+    let (manager_token, runner_token) = tokens(&invitation.admission, args.manager)?;
     let options = &args.machine;
     if !args.manager && (options.address.is_some() || options.port.is_some()) {
         return Err(CliError::usage(
@@ -135,7 +139,21 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
     // A supervisor repeats this command at each boot, when the token has expired and the managers may be down.
     let record = plan.host.record()?;
     let ca = invitation.ca.to_string();
-    let is_restart = record.is_some_and(|record| record.role == role && record.ca.as_ref() == Some(&ca))
+    let record = record.filter(|record| record.role == role && record.ca.as_ref() == Some(&ca));
+    let given = Some(global.connect.endpoint_option()).filter(|given| !given.is_empty());
+    let endpoints = given
+        .or(record.as_ref().map(|record| record.endpoints.clone()))
+        .unwrap_or_default();
+    if !endpoints.is_empty() {
+        (invitation.api, invitation.sessions) = ports::of_endpoints(&endpoints)?;
+        if plan.docker.is_some() {
+            step(&format!(
+                "note: containers here need {} in the cluster setting `adoption.managers`",
+                invitation.sessions.join(",")
+            ));
+        }
+    }
+    let is_restart = record.is_some()
         && plan.host.has_identity(Service::Runner)?
         && (!args.manager || plan.host.has_identity(Service::Manager)?);
     let mut own_address = None;
@@ -143,7 +161,7 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
         invite::check_expiry(&invitation)?;
         step("checking the managers, the clock and the ports");
         let (ca, address) = checks::reach(&invitation.sessions, invitation.ca).await?;
-        own_address = Some(address);
+        own_address = interfaces::for_source(address);
         let endpoints = invitation.api.iter().map(|address| format!("https://{address}"));
         let client = Client::builder().endpoints(endpoints).ca_pem(ca).build()?;
         // A manager that was interrupted while it joined may be the one that the quorum lacks.
@@ -155,25 +173,25 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
     if args.manager {
         plan.add_manager(options, own_address, &sessions).await?;
         if !plan.host.has_identity(Service::Manager)? {
-            for port in &invitation.gateway_ports {
-                let remedy = "change `gateway.listen` with `quorate cluster settings`, and get a new token";
-                checks::port_is_free("0.0.0.0", *port, "the gateway", remedy).await?;
+            for (port, key) in invitation.gateway_ports.iter().zip(GATEWAY_PORTS) {
+                let remedy = format!("change `{key}` with `quorate cluster settings`, and get a new token");
+                checks::port_is_free("::", *port, "the gateway", &remedy).await?;
             }
         }
         let own = plan.address("sessions");
         sessions.retain(|address| *address != own);
-        sessions.insert(0, own);
+        sessions.insert(0, plan.local_address("sessions"));
     }
     if options.dry_run {
         return plan.describe(&sessions, "", output);
     }
 
     plan.host.write_record(&Record {
-        role,
         ca: Some(ca),
-        restore: None,
+        endpoints,
+        ..plan.record(role)
     })?;
-    if is_restart && options.foreground {
+    if is_restart && options.foreground && !Inquiry::was_interrupted(&plan.host.data_dir(Service::Runner)?) {
         return plan.resume(&sessions).await;
     }
     let mut manager = None;
@@ -185,9 +203,9 @@ pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Outpu
     let name = &plan.name;
     let sentence = match manager {
         Some(id) => format!(
-            "machine {runner} is in the cluster as manager {id}, and runs agents; `quorate cluster status` shows when it votes"
+            "machine {name} is in the cluster as manager {id}, and runs agents; `quorate cluster status` shows when it votes"
         ),
-        None => format!("machine {runner} is in the cluster as a worker"),
+        None => format!("machine {name} is in the cluster as a worker"),
     };
     output.print_result(
         &sentence,

@@ -11,17 +11,15 @@ use std::{
 use clap::{Args, ValueHint};
 use serde_json::json;
 use tokio::time::sleep;
-use toml::Value;
 
 use super::{
-    host::{self, Host, Service},
-    plan, removal,
+    host::{Host, Service},
+    plan, ports, removal,
     services::{self, Services},
     step,
 };
 use crate::{
     cli::{CliError, Global, args::confirm::ConfirmArgs, output::Output},
-    config::{ManagerConfig, advertised},
     model::Timestamp,
 };
 
@@ -56,7 +54,13 @@ pub(in crate::cli) async fn run(global: &Global, args: &LeaveArgs, output: &Outp
         sure: args.sure,
     };
     if let Some(name) = &args.machine {
-        removal::run(global, global.connect.target()?, request(name.clone(), None)).await?;
+        removal::run(
+            global,
+            global.connect.target()?,
+            request(name.clone(), None),
+            None,
+        )
+        .await?;
         let sentence = format!(
             "machine {name} has left the cluster; if it still exists, run `sudo quorate leave --local` on it"
         );
@@ -75,7 +79,7 @@ pub(in crate::cli) async fn run(global: &Global, args: &LeaveArgs, output: &Outp
         let target = global.connect.target().map_err(advise)?;
         let runner = host.container_id().map_err(advise)?.to_string();
         let manager = host.has_identity(Service::Manager)?.then(|| host.manager_id());
-        removal::run(global, target, request(runner, manager.transpose()?)).await?;
+        removal::run(global, target, request(runner, manager.transpose()?), Some(&host)).await?;
     }
     let kept = retire(&host, args.prefix.is_none()).await?;
     let places: Vec<_> = kept.iter().map(|dir| dir.display().to_string()).collect();
@@ -95,9 +99,7 @@ async fn check_manager_has_left(host: &Host) -> Result<(), CliError> {
         host.own_values(Service::Manager)?,
         host.data_dir(Service::Manager)?,
     );
-    let address = |key| host::get(&values, key).and_then(Value::as_str)?.parse().ok();
-    let listen = address("api.listen").unwrap_or(ManagerConfig::default().api.listen);
-    let api = advertised(&listen, address("api.advertise").as_ref(), 0).to_string();
+    let api = ports::local(&values, "api").to_string();
     for _ in 0..PROBES {
         match plan::probe(&api, &dir).await {
             None => return Ok(()),

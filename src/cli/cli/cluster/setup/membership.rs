@@ -16,6 +16,8 @@ use crate::{
     security::files::{self, Access},
 };
 
+const FILE: &str = "membership.json";
+
 /// How long the engine may take to be connected.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -34,13 +36,23 @@ pub(super) struct Inquiry(PathBuf);
 
 impl Inquiry {
     pub fn new(data_dir: &Path) -> Result<Self, CliError> {
-        let file = data_dir.join("membership.json");
-        host::write(&file, "", Access::Secret)?;
-        Ok(Self(file))
+        let inquiry = Self(data_dir.join(FILE));
+        inquiry.clear()?;
+        Ok(inquiry)
+    }
+
+    /// Whether an earlier command was killed before it had acted on its report.
+    pub fn was_interrupted(data_dir: &Path) -> bool {
+        data_dir.join(FILE).exists()
+    }
+
+    /// Discards the report, so that the runner's next process writes another.
+    pub fn clear(&self) -> Result<(), CliError> {
+        host::write(&self.0, "", Access::Secret)
     }
 
     /// Waits until the runner's engine, if it has one, is connected. Returns the runner's name.
-    pub async fn runner_name(self) -> Result<String, CliError> {
+    pub async fn runner_name(&self) -> Result<String, CliError> {
         let started = Instant::now();
         let problem = loop {
             let text = files::read(&self.0).unwrap_or_default();
@@ -89,6 +101,7 @@ mod tests {
         std::fs::write(&file, report.to_string()).unwrap();
         let error = format!("{:?}", inquiry.runner_name().await.unwrap_err());
         assert!(error.contains("Engine was not added: no permission"), "{error}");
+        drop(inquiry);
         assert!(!file.exists());
     }
 }

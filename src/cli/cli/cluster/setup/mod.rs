@@ -5,6 +5,7 @@
 //! the command again. No command here deletes data.
 
 mod checks;
+mod copies;
 mod defaults;
 pub(in crate::cli) mod found;
 mod host;
@@ -13,6 +14,7 @@ pub(in crate::cli) mod join;
 pub(in crate::cli) mod leave;
 mod membership;
 mod plan;
+mod ports;
 mod removal;
 mod restore;
 mod services;
@@ -29,14 +31,15 @@ struct MachineOptions {
     /// Name of this machine in the cluster [default: its host name]
     #[arg(long)]
     name: Option<Name>,
-    /// IP address or host name at which other machines and users reach this machine's manager [default: detected]
+    /// IP address or host name at which other machines and users reach this machine's manager [default: detected, and updated
+    /// when it changes]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
     /// Port of the manager's API; the next two ports are for other managers and for runners [default: 7400]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65533))]
     port: Option<u16>,
-    /// Socket of the Docker Engine that this machine offers to the cluster [default: /var/run/docker.sock, if it exists at the first
-    /// run]
+    /// Socket of the Docker Engine that this machine offers to the cluster [default: /var/run/docker.sock, if it exists and no
+    /// earlier run had --no-docker]
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     docker_socket: Option<PathBuf>,
     /// Do not offer this machine's Docker Engine; agents then run only as plain processes here

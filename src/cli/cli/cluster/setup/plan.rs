@@ -1,24 +1,25 @@
 //! Configures and starts a machine's manager and runner, for `setup` and `join`.
 
 use std::{
-    net::IpAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use quorate_runtime::interfaces::LocalAddress;
 use toml::{Table, Value};
 
 use super::{
     MachineOptions, checks,
-    host::{self, Host, Service, get, put},
+    host::{self, Host, MachineRole, Record, Service, get, put},
     membership::Inquiry,
+    ports::{self, PORTS},
     services::Services,
     step,
 };
 use crate::{
     cli::{CliError, output::Output},
     client::Client,
-    config::{Address, RunnerConfig},
+    config::RunnerConfig,
     model::ManagerId,
     security::{JoinToken, Trust, files, files::Access},
 };
@@ -30,17 +31,9 @@ pub(super) const MANAGER_LABEL: &str = "manager";
 pub(super) const MANAGER_ID_LABEL: &str = "manager-id";
 
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
-const API_PORT: u16 = 7400;
 
 /// Long enough for the default drain of an agent, and within the stop timeout of the unit.
 const DRAIN_ON_STOP: &str = "130s";
-
-/// The sections of the manager's ports, in the order of their numbers.
-const PORTS: [(&str, &str); 3] = [
-    ("api", "the API"),
-    ("peers", "other managers"),
-    ("sessions", "runners"),
-];
 
 /// A machine, and the configuration that it is going to have.
 pub(super) struct Plan {
@@ -48,6 +41,7 @@ pub(super) struct Plan {
     pub services: Services,
     pub name: String,
     pub docker: Option<PathBuf>,
+    looks_for_docker: bool,
     /// `None` for a worker.
     manager: Option<Table>,
     runner: Table,
@@ -68,11 +62,15 @@ impl Plan {
         let services = Services::new(options.foreground).await?;
         let mut runner = host.own_values(Service::Runner)?;
         let own = |key: &str| get(&runner, key).and_then(Value::as_str).map(str::to_owned);
-        let name = options.name.as_ref().map(ToString::to_string).or(own("machine"));
-        let name = name.unwrap_or_else(|| RunnerConfig::default().name);
-        // A repeated command must not undo --no-docker.
         let is_first = !host.has_identity(Service::Runner)?;
-        let found = Some(PathBuf::from(DOCKER_SOCKET)).filter(|socket| is_first && socket.exists());
+        let name = match (options.name.as_ref().map(ToString::to_string), own("machine")) {
+            (Some(given), Some(kept)) if !is_first && is_with_suffix(&kept, &given) => kept,
+            (given, kept) => given.or(kept).unwrap_or_else(|| RunnerConfig::default().name),
+        };
+        // A repeated command must not undo --no-docker.
+        let has_looked = host.record()?.is_some_and(|record| record.looks_for_docker);
+        let looks_for_docker = !options.no_docker && (is_first || has_looked);
+        let found = Some(PathBuf::from(DOCKER_SOCKET)).filter(|socket| looks_for_docker && socket.exists());
         let docker = options.docker_socket.clone();
         let docker = docker.or(own("engine.socket").map(PathBuf::from)).or(found);
         let docker = docker.filter(|_| !options.no_docker);
@@ -108,66 +106,38 @@ impl Plan {
             services,
             name,
             docker,
+            looks_for_docker,
             manager: None,
             runner,
         })
+    }
+
+    /// The record of a machine that has not joined yet.
+    pub fn record(&self, role: MachineRole) -> Record {
+        Record {
+            role,
+            ca: None,
+            restore: None,
+            looks_for_docker: self.looks_for_docker,
+            endpoints: Vec::new(),
+        }
     }
 
     /// Plans a manager that joins through `join`, or that founds a cluster if that is empty. Checks its ports.
     pub async fn add_manager(
         &mut self,
         options: &MachineOptions,
-        detected: Option<IpAddr>,
+        detected: Option<LocalAddress>,
         join: &[String],
     ) -> Result<(), CliError> {
         let mut values = self.host.own_values(Service::Manager)?;
-        let own = get(&values, "api.advertise").and_then(Value::as_str);
-        let own = own.and_then(|address| address.parse::<Address>().ok());
-        let address = options
-            .address
-            .clone()
-            .or(own.as_ref().map(|own| own.host().to_owned()));
-        let address = address.or(detected.map(|ip| ip.to_string())).ok_or_else(|| {
-            CliError::usage(
-                "cannot detect this machine's address",
-                "pass the address at which other machines reach it with --address",
-            )
-        })?;
-        let first = options
-            .port
-            .or(own.as_ref().map(Address::port))
-            .unwrap_or(API_PORT);
-        let address = advertised(&address, first)?;
-        let is_running = self.services.is_running(Service::Manager).await?;
-        let is_moved = own.as_ref().is_some_and(|own| *own != address) || options.port.is_some();
-        let everywhere = match address.host().parse::<IpAddr>() {
-            Ok(ip) if ip.is_loopback() => address.host(),
-            Ok(IpAddr::V6(_)) => "::",
-            _ => "0.0.0.0",
-        };
-        for (offset, (section, purpose)) in (0..).zip(PORTS) {
-            let keys = [format!("{section}.listen"), format!("{section}.advertise")];
-            let [listen, advertise] = keys.each_ref().map(|key| {
-                let kept = get(&values, key).and_then(Value::as_str).filter(|_| !is_moved);
-                kept.and_then(|text| text.parse::<Address>().ok())
-            });
-            let listen = listen.unwrap_or(Address::new(everywhere, first.saturating_add(offset)));
-            let host = match listen.is_unspecified() || options.address.is_some() {
-                true => address.host(),
-                false => listen.host(),
-            };
-            let advertise = advertise.unwrap_or(Address::new(host, listen.port()));
-            if !is_running {
-                checks::port_is_free(
-                    listen.host(),
-                    listen.port(),
-                    purpose,
-                    "choose other ports with --port",
-                )
-                .await?;
+        let is_new = !self.host.has_identity(Service::Manager)?;
+        ports::configure(&mut values, options, detected, is_new)?;
+        if !self.services.is_running(Service::Manager).await? {
+            for (section, purpose) in PORTS {
+                let (listen, remedy) = (ports::listen(&values, section), "choose other ports with --port");
+                checks::port_is_free(listen.host(), listen.port(), purpose, remedy).await?;
             }
-            put(&mut values, &keys[0], text(listen));
-            put(&mut values, &keys[1], text(advertise));
         }
         put(&mut values, "name", text(&self.name));
         put(
@@ -194,11 +164,20 @@ impl Plan {
 
     /// The advertised address of one of the manager's ports.
     pub fn address(&self, section: &str) -> String {
-        let value = self
+        let address = self
             .manager
             .as_ref()
-            .and_then(|values| get(values, &format!("{section}.advertise")));
-        value.and_then(Value::as_str).unwrap_or_default().to_owned()
+            .map(|values| ports::advertised(values, section).to_string());
+        address.unwrap_or_default()
+    }
+
+    /// The address at which this machine reaches one of its manager's ports.
+    pub fn local_address(&self, section: &str) -> String {
+        let address = self
+            .manager
+            .as_ref()
+            .map(|values| ports::local(values, section).to_string());
+        address.unwrap_or_default()
     }
 
     /// Prints what a real run would do.
@@ -246,8 +225,8 @@ impl Plan {
                 host::give(&token_file, owner)?;
             }
         }
-        let (api, peers) = (self.address("api"), self.address("peers"));
-        step(&format!("starting the manager at {api}"));
+        let (api, peers) = (self.local_address("api"), self.address("peers"));
+        step(&format!("starting the manager at {}", self.address("api")));
         self.services.start(&self.host, Service::Manager, changed).await?;
         let dir = self.host.data_dir(Service::Manager)?;
         let hint = match token {
@@ -312,7 +291,8 @@ impl Plan {
                 socket.display()
             ),
             None => {
-                "starting the runner without Docker: images, Dockerfiles and Compose files cannot run here"
+                "starting the runner without Docker: images, Dockerfiles and Compose files cannot run here; to add it, \
+                 repeat this command with `--docker-socket /var/run/docker.sock`"
                     .into()
             }
         });
@@ -334,21 +314,30 @@ impl Plan {
                 self.name
             ));
         }
+        if is_with_suffix(&name, &self.name) {
+            // Runners that report the same machine are cordoned and drained together.
+            self.name.clone_from(&name);
+            put(&mut self.runner, "name", text(&name));
+            put(&mut self.runner, "machine", text(&name));
+            self.configure_runner(sessions, manager)?;
+            if let Some(values) = &mut self.manager {
+                put(values, "name", text(&name));
+                self.configure_manager()?;
+            }
+            inquiry.clear()?;
+            self.services.start(&self.host, Service::Runner, true).await?;
+            inquiry.runner_name().await?;
+        }
         Ok(name)
     }
 }
 
-fn advertised(host: &str, port: u16) -> Result<Address, CliError> {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let address = Address::new(host, port).to_string().parse::<Address>().ok();
-    address
-        .filter(|address| !address.is_unspecified())
-        .ok_or_else(|| {
-            CliError::usage(
-                format!("`{host}` is not an address at which other machines can reach this one"),
-                "pass an IP address or a host name, without a port, with --address",
-            )
-        })
+/// Whether `name` is what the cluster makes of `wanted` if that is taken. A long name is shortened first.
+fn is_with_suffix(name: &str, wanted: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(head, suffix)| {
+        let is_same = head == wanted || name.len() == 59 && name != wanted && wanted.starts_with(head);
+        is_same && suffix.len() >= 8 && suffix.bytes().all(|digit| digit.is_ascii_hexdigit())
+    })
 }
 
 /// The CA that has signed the certificate of the manager in `dir`.

@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{
+    copies,
+    host::Host,
     plan::{MANAGER_ID_LABEL, MANAGER_LABEL},
     step,
 };
@@ -136,9 +138,18 @@ impl Machine {
     }
 }
 
-pub(super) async fn run(global: &Global, mut target: Target, request: Request) -> Result<(), CliError> {
+/// With `host`, the machine must be that one, and not its original.
+pub(super) async fn run(
+    global: &Global,
+    mut target: Target,
+    request: Request,
+    host: Option<&Host>,
+) -> Result<(), CliError> {
     let client = global.client(&target)?;
     let machine = Machine::find(&client, &request.runner).await?;
+    if let Some(host) = host {
+        copies::check_is_original(host, &machine.runner)?;
+    }
     let name = &machine.runner.name;
     // This rejects a login that is not an admin's, before anything is drained.
     client.settings().await?;

@@ -67,10 +67,10 @@ impl RestoreOptions {
         let (Some(source), Some(identity)) = (&self.source, &self.identity) else {
             return Ok(());
         };
+        let begun = plan.record(MachineRole::Founder);
         let record = |step| Record {
-            role: MachineRole::Founder,
-            ca: None,
             restore: Some(step),
+            ..begun.clone()
         };
         plan.host.write_record(&record(RestoreStep::Started))?;
         plan.services.disable(Service::Manager).await?;

@@ -19,7 +19,10 @@ use super::{
     host::{self, Host, Service},
     step,
 };
-use crate::cli::{CliError, interrupt::Interrupts};
+use crate::{
+    cli::{CliError, interrupt::Interrupts},
+    security::files::Access,
+};
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -78,6 +81,20 @@ fn has_systemd() -> bool {
 
 pub(super) async fn has_unit(service: Service) -> Result<bool, CliError> {
     Ok(has_systemd() && property(service, "LoadState").await? == "loaded")
+}
+
+/// Installs the Debian package's exception for `needrestart`, for units that came from the tarball.
+fn exempt_from_needrestart() -> Result<(), CliError> {
+    let dir = Path::new("/etc/needrestart/conf.d");
+    let file = dir.join("quorate.conf");
+    if !dir.is_dir() || file.exists() {
+        return Ok(());
+    }
+    host::write(
+        &file,
+        include_str!("../../../../../config/packaging/needrestart.conf"),
+        Access::Public,
+    )
 }
 
 fn spawn(host: &Host, service: Service) -> Result<Child, CliError> {
@@ -151,9 +168,14 @@ impl Services {
     pub async fn start(&mut self, host: &Host, service: Service, reload: bool) -> Result<(), CliError> {
         let was_running = self.is_running(service).await?;
         if let Self::Foreground(children) = self {
-            children.push((service, spawn(host, service)?));
+            match children.iter().find(|(one, _)| *one == service) {
+                Some((Service::Runner, child)) if reload => signal(child, Signal::SIGUSR2),
+                Some(_) => {}
+                None => children.push((service, spawn(host, service)?)),
+            }
             return Ok(());
         }
+        exempt_from_needrestart()?;
         systemctl(&["enable", &unit(service)]).await?;
         // A runner keeps its agents through a reload. `restart` also ends the delay of a unit that keeps failing.
         match (was_running, reload) {

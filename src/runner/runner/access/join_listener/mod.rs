@@ -260,6 +260,7 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, host: Arc<Host>, i
         };
         match accepted {
             Ok((stream, from)) => {
+                let from = quorate_runtime::interfaces::unmapped(from);
                 let permit = limits.admit(from.ip());
                 if permit.as_ref().is_none_or(|permit| permit.crowded) && due.full.now() {
                     tracing::warn!(%from, "too many connections to the probe port; closed the oldest idle one, or else the newest");
