@@ -22,6 +22,52 @@ fn five_commands_make_a_cluster_and_machines_leave_it() {
     run("test_commands.Commands.test_five_commands_make_a_cluster_and_machines_leave_it");
 }
 
+/// These move the clock by patching the binary's machine code.
+#[cfg(target_arch = "x86_64")]
+mod time {
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn a_local_cluster_keeps_its_runner_for_a_week() {
+        super::run("test_time.Time.test_a_local_cluster_keeps_its_runner_for_a_week");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn a_week_with_everything_off() {
+        super::run("test_time.Time.test_a_week_with_everything_off");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn a_week_with_everything_on() {
+        super::run("test_time.Time.test_a_week_with_everything_on");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn a_week_with_one_machine_off() {
+        super::run("test_time.Time.test_a_week_with_one_machine_off");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn more_than_a_year_after_a_shutdown() {
+        super::run("test_time.Time.test_more_than_a_year_after_a_shutdown");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn an_older_copy_and_a_removed_machine_stay_out() {
+        super::run("test_time.Time.test_an_older_copy_and_a_removed_machine_stay_out");
+    }
+
+    #[test]
+    #[ignore = "make test-faults: takes long"]
+    fn an_existing_cluster_quarantines_until_an_admin_changes_that() {
+        super::run("test_time.Time.test_an_existing_cluster_quarantines_until_an_admin_changes_that");
+    }
+}
+
 #[test]
 fn bad_input_to_setup_and_join_changes_nothing() {
     run("test_commands.Commands.test_bad_input_changes_nothing");

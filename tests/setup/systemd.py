@@ -8,6 +8,7 @@ import tempfile
 import zlib
 from pathlib import Path
 
+from clock import prlimit_option
 from machines import until
 
 CONTROL = Path(__file__).resolve().parents[2] / "config/packaging/debian/control"
@@ -21,9 +22,16 @@ IMAGE = f"quorate-test-machine:bookworm-{zlib.crc32(PACKAGES.encode()):08x}"
 BOOT = """set -e
 umount --recursive /sys/fs/cgroup
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
-useradd --create-home --groups docker ops
+id ops || useradd --create-home --groups docker ops
 echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
 exec /lib/systemd/systemd --unit=basic.target"""
+
+# Without CAP_SYS_RESOURCE, only a process's own user can change its limits. The second pass finds those that forked meanwhile.
+SET_LIMIT = """for pass in 1 2; do
+    ps -eo pid=,uid=,gid= | while read -r pid uid gid; do
+        setpriv --reuid="$uid" --regid="$gid" --clear-groups prlimit --pid="$pid" "$0" || true
+    done
+done"""
 
 # What systemd and a nested Docker Engine need.
 RIGHTS = [f"--cap-add={name}" for name in ("SYS_ADMIN", "NET_ADMIN", "SYS_PTRACE")]
@@ -73,6 +81,7 @@ class Network:
 class SystemdMachine:
     def __init__(self, network, name, address):
         self.name, self.address, self.container = name, address, f"{network.name}-{name}"
+        self.ahead = 0
         options = [
             "--detach",
             "--pull=never",
@@ -87,10 +96,25 @@ class SystemdMachine:
     def boot(self):
         until(f"{self.name} runs Docker", lambda: self.try_run("sudo systemctl start docker").returncode == 0)
 
+    def set_clock_ahead(self, seconds):
+        self.ahead = seconds
+        docker("exec", self.container, "sh", "-c", SET_LIMIT, prlimit_option(seconds))
+
+    def power_off(self):
+        docker("kill", self.container)
+        docker("wait", self.container)
+
+    def power_on(self, seconds_ahead):
+        docker("start", self.container)
+        self.set_clock_ahead(seconds_ahead)
+        self.boot()
+        self.run("cd /etc/systemd/system/multi-user.target.wants && sudo systemctl start --no-block quorate-*")
+
     def try_run(self, line, env=None):
         variables = [f"--env={key}={value}" for key, value in (env or {}).items()]
         options = ["--user=ops", "--workdir=/home/ops", "--env=USER=ops", *variables]
-        return docker("exec", *options, self.container, "timeout", "600", "sh", "-c", line, check=False)
+        limits = ["prlimit", prlimit_option(self.ahead), "timeout", "600"]
+        return docker("exec", *options, self.container, *limits, "sh", "-c", line, check=False)
 
     def run(self, line, env=None):
         done = self.try_run(line, env)

@@ -1,4 +1,4 @@
-"""Follows docs/install.md on machines with systemd, from the Debian package to a restore from S3.
+"""Follows docs/install.md on machines with systemd, from the Debian package to a restore from S3. Then three weeks pass.
 
 Each command is read from the guide. Only these differ: TOKEN is the printed one, the S3 URL is SeaweedFS's, and `setup` gets the
 options for Pebble instead of Let's Encrypt. DNS is Pebble's server for the CA, and /etc/hosts for the user.
@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pebble
+from clock import WEEK, with_movable_clock
 from machines import PROGRAM, until
 from seaweed import CREDENTIALS, PORT, Seaweed
 from systemd import Network, build_image
@@ -23,6 +24,7 @@ from systemd import Network, build_image
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / "docs/install.md").read_text()
 SITE = "site.agents.example.org"
+HAS_NEW_CERTIFICATE = "sudo test /var/lib/quorate/runner/identity.json -nt before-the-jump"
 
 DOCKERFILE = """FROM scratch
 COPY busybox /bin/busybox
@@ -66,7 +68,9 @@ class Guide(unittest.TestCase):
         build_image()
         self.home = Path(tempfile.mkdtemp(prefix="quorate-guide-"))
         self.addCleanup(subprocess.run, ["rm", "-rf", self.home], check=True)
-        subprocess.run([ROOT / "config/packaging/build", PROGRAM, self.home], check=True, stdout=subprocess.DEVNULL)
+        (self.home / "bin").mkdir()
+        program = with_movable_clock(PROGRAM, self.home / "bin")
+        subprocess.run([ROOT / "config/packaging/build", program, self.home], check=True, stdout=subprocess.DEVNULL)
         self.network = Network()
         self.addCleanup(self.network.close)
         self.machines = self.network.machines
@@ -125,6 +129,7 @@ class Guide(unittest.TestCase):
             self.set_up_and_deploy()
             self.lose_a_worker_and_a_manager()
             self.lose_all_managers()
+            self.let_weeks_pass()
         except BaseException:
             for name, machine in self.machines.items():
                 print(f"--- {name}\n{machine.journal()}", file=sys.stderr)
@@ -186,3 +191,41 @@ class Guide(unittest.TestCase):
         me.run("for m in m1 m2 m4; do quorate leave $m || exit; done")
         until("the cluster is healthy", lambda: me.try_run("quorate cluster health").returncode == 0)
         self.assertTrue(self.serves("m5"))
+
+    def let_weeks_pass(self):
+        me, manager, worker = (self.machines[name] for name in ("me", "m5", "m3"))
+        # The S3 server keeps the real time, and would reject the signatures.
+        stored = me.json("quorate cluster settings")["values"]
+        me.run("quorate cluster settings " + " ".join(f"--unset {key}" for key in stored if key.startswith("backups.s3.")))
+        me.run(f"quorate agent deploy --name report --schedule '0 {(time.gmtime().tm_hour + 12) % 24} * * *' -- true")
+
+        def ready_machines():
+            containers = me.json("quorate container ls")["items"]
+            usable = (one for one in containers if one["state"] == "ready" and not one["cordoned"])
+            return {one["name"]: one["id"] for one in usable if one["name"].startswith(("m3", "m5"))}
+
+        def successes():
+            return sum(run["result"] == "succeeded" for run in me.json("quorate agent get report")["schedule"]["runs"])
+
+        def engines():
+            return [one["state"] for one in me.json("quorate engine ls")["items"]]
+
+        before = ready_machines()
+        self.assertEqual(len(before), 2)
+        for weeks, off in enumerate([[], [worker], [manager, worker]], start=1):
+            started = time.monotonic()
+            for machine in (manager, worker):
+                machine.run("touch before-the-jump")
+            for machine in off:
+                machine.power_off()
+            for machine in (me, manager, worker):
+                (machine.power_on if machine in off else machine.set_clock_ahead)(weeks * WEEK)
+            until("the missed runs are made up", lambda weeks=weeks: successes() == weeks)
+            for machine in (manager, worker):
+                until(f"{machine.name} is readmitted", lambda one=machine: one.try_run(HAS_NEW_CERTIFICATE).returncode == 0)
+            until("both machines are the same containers", lambda: ready_machines() == before)
+            until("both engines are connected", lambda: engines() == ["connected"] * 2)
+            until("the site has returned", lambda: self.serves("m5"))
+            until("the cluster is healthy", lambda: me.try_run("quorate cluster health").returncode == 0)
+            self.assertEqual(me.run("quorate config get kept").strip(), "yes")
+            print(f"{time.monotonic() - started:5.1f} s  a week with {len(off)} of 2 machines off", file=sys.stderr)
