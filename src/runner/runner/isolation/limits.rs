@@ -112,6 +112,10 @@ impl Limit {
     pub(in crate::runner) fn enter(&self) -> io::Result<()> {
         // When a container runs out of memory the kernel is to take an agent, not the runner. Not every user may say so.
         let _ = fs::write("/proc/self/oom_score_adj", "500");
+        // The runner's systemd unit raises its priority above that of agents.
+        if rustix::process::getpriority_process(None).is_ok_and(|nice| nice < 0) {
+            rustix::process::setpriority_process(None, 0)?;
+        }
         for dir in &self.groups {
             fs::write(dir.join("cgroup.procs"), "0")?;
         }
