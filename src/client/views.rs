@@ -61,6 +61,9 @@ impl crate::api_types::ScheduleView {
         let is_active = agent.desired == crate::model::Desired::Running;
         Some(Self {
             next_run: progress.next_run().filter(|_| is_active),
+            last_success: progress.last_success(),
+            skipped: progress.skipped,
+            skipped_total: progress.skipped_total,
             runs,
         })
     }
@@ -86,6 +89,8 @@ impl ReplicaView {
     pub fn new(status: ReplicaStatus, state: &State) -> Self {
         let container = status.container();
         let active = status.active.as_ref();
+        let agent = state.agent(status.id.agent);
+        let replica = agent.and_then(|agent| agent.replica(status.id.ordinal));
         Self {
             ordinal: status.id.ordinal,
             placement: active.map(|placement| placement.id),
@@ -101,6 +106,8 @@ impl ReplicaView {
             restarts: status.restarts(),
             exit_code: status.exit_code,
             went_back: state.went_back(status.id),
+            attempts: replica.map_or(0, |one| one.attempts),
+            outcome_unknown: replica.is_some_and(|one| one.outcome_unknown),
         }
     }
 }

@@ -169,6 +169,7 @@ pub fn hello(name: &str, boot: u64) -> Hello {
         resources: Default::default(),
         assessment: None,
         placements: Vec::new(),
+        results: Vec::new(),
     }
 }
 

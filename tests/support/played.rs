@@ -122,6 +122,7 @@ pub fn about(name: &str) -> Hello {
         resources: Resources::default(),
         assessment: None,
         placements: Vec::new(),
+        results: Vec::new(),
     }
 }
 

@@ -10,7 +10,7 @@ const STATES = {
   ok: `running ready healthy connected steady done completed closed drained uncordoned undrained rollout_done migration_done
     emergency_resumed`,
   warn: `suspect unschedulable unhealthy cordoned drain_paused rollout_paused rollout_reverting rollout_reverted reverting
-    reverted migration_undone undone interrupted dead_letters restarted stalled warning`,
+    reverted migration_undone undone interrupted dead_letters restarted run_skipped stalled warning`,
   bad: `lost failed crash_loop unreachable failing fenced cloned cut_off opened migration_failed data_lost full critical
     emergency_stopped`,
   busy: `pending assigned starting stopping candidate registered growing shrinking deleting draining waiting rolling

@@ -19,7 +19,7 @@ BLOCKED_SECONDS = 3
 POLICIES = {
     *("labels", "replicas", "strategy", "affinity", "spread", "priority", "preemptible", "restart", "stop_signal"),
     *("stop_grace_seconds", "update", "checkpoint", "handover", "rebalance", "subscribe", "allow", "mailbox"),
-    *("keys", "schedule", "sleep_after_seconds", "autoscale", "drain_seconds", "retry"),
+    *("keys", "schedule", "sleep_after_seconds", "autoscale", "drain_seconds", "retry", "at_most_once"),
 }
 
 

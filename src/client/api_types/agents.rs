@@ -102,6 +102,19 @@ pub struct ScheduleView {
     pub next_run: Option<Timestamp>,
     /// The current run and the last ten others, newest first.
     pub runs: Vec<JobRun>,
+    /// When the last successful run ended. Absent if there has been none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<Timestamp>,
+    /// The number of runs that were skipped since the last one started.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
+    /// The number of all skipped runs.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped_total: u64,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 /// A replica (one numbered instance of an agent) and its placement.
@@ -135,6 +148,12 @@ pub struct ReplicaView {
     /// The replica's last start from a save that may lack writes to its state directory. Absent if there has been none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub went_back: Option<crate::model::WentBack>,
+    /// The number of attempts in a job's current or last run. Each is counted before its process starts. Absent for a service.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub attempts: u32,
+    /// Whether a job was interrupted and not started again. Its state is then `failed`, until its runner returns with a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outcome_unknown: bool,
 }
 
 /// Where an agent is placed, as the cache has it.

@@ -87,6 +87,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
         resources: Default::default(),
         assessment: Some(found()),
         placements: vec![report.clone()],
+        results: vec![report.clone()],
     };
     let enroll = FromRunner::Enroll {
         protocol: PROTOCOL,

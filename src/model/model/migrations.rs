@@ -152,7 +152,7 @@ pub enum DrainState {
 pub struct Drain {
     /// The state of the drain.
     pub state: DrainState,
-    /// What is preventing a replica from moving; null if nothing is.
+    /// What is preventing a replica from moving, or the job that the drain waits for; null if there is neither.
     pub obstacle: Option<String>,
     /// When the drain must be complete; null if there is no deadline.
     pub deadline: Option<Timestamp>,
@@ -165,9 +165,15 @@ pub struct Drain {
     /// Whether unsaved state directories are given up at the deadline, because an operator, and not a pool, has forced the drain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discards: bool,
+    /// When the drain was requested. A job's `drain_seconds` count from this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Timestamp>,
 }
 
-named!(Drain, omit & ["obstacle", "deadline", "by_runner", "discards"]);
+named!(
+    Drain,
+    omit & ["obstacle", "deadline", "by_runner", "discards", "started_at"]
+);
 
 /// Moves of one rebalance, at most.
 pub const MAX_REBALANCE_MOVES: u32 = 1_000;

@@ -26,6 +26,7 @@ mod containers;
 mod error;
 mod hub;
 mod isolation;
+mod jobs;
 mod kept;
 mod liveness;
 mod process;
@@ -214,6 +215,7 @@ impl Runner {
             },
             assessment: None,
             placements: Vec::new(),
+            results: Vec::new(),
         };
         let addresses = config.managers.iter().map(ToString::to_string).collect();
         let data = |source| RunnerError::Data {

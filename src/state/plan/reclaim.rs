@@ -70,7 +70,8 @@ pub(super) fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     let stranded = state
         .draining()
         .filter(is_stuck)
-        .flat_map(|one| state.staying_in(one.id));
+        .flat_map(|one| state.staying_in(one.id))
+        .filter(|one| !state.awaits_job(one, state.now()));
     // A placement may be both, and must be ended only once.
     let stranded: BTreeMap<_, _> = stranded
         .chain(state.held_back())

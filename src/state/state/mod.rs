@@ -428,4 +428,4 @@ impl State {
 #[doc(hidden)]
 pub mod fixture;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

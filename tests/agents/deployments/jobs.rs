@@ -277,3 +277,113 @@ async fn a_finished_job_keeps_its_result_when_its_runner_stops_and_its_manager_d
     stage.until("invoice", has_result).await;
     assert_eq!(std::fs::read_to_string(runs).unwrap(), "run\n");
 }
+
+/// Starts a job that notes its start and its end in the file `NAME.runs`. It ends once the file `NAME.go` exists.
+async fn start_job(stage: &Stage, name: &str, flags: &str, prelude: &str) {
+    let file = stage.cluster.dir.path().join(name);
+    let script = "echo start >> $F.runs; until [ -e $F.go ]; do sleep 0.2; done; echo end >> $F.runs";
+    let line = format!(
+        "agent deploy --name {name} --set kind=job --env F={} {flags} -- {prelude}{script}",
+        file.display()
+    );
+    stage.ok(&line).await;
+    has_done(stage, name, "start").await;
+    stage.running(name).await;
+}
+
+async fn has_done(stage: &Stage, name: &str, steps: &str) {
+    let file = stage.cluster.dir.path().join(format!("{name}.runs"));
+    let is_done = async || std::fs::read_to_string(&file).is_ok_and(|text| text.lines().eq(steps.split(' ')));
+    stage
+        .cluster
+        .eventually(&format!("{name} has done: {steps}"), is_done)
+        .await;
+}
+
+fn let_end(stage: &Stage, name: &str) {
+    std::fs::write(stage.cluster.dir.path().join(format!("{name}.go")), "").unwrap();
+}
+
+/// Waits for a job's end. Returns its exit code, its attempts, and whether its outcome is unknown.
+async fn outcome(stage: &Stage, name: &str) -> (Option<u8>, u32, bool) {
+    let job = stage.until(name, |job| job.state.is_terminal()).await;
+    let replica = &job.replicas[0];
+    (replica.exit_code, replica.attempts, replica.outcome_unknown)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_repeats_a_job_only_if_it_was_killed_after_its_drain_time() {
+    let mut stage = Stage::with_processes(&["a"]).await;
+    start_job(&stage, "patient", "", "").await;
+    start_job(&stage, "killed", "--drain 1s", "").await;
+    start_job(&stage, "tidy", "--drain 1s", "trap 'exit 0' TERM; ").await;
+    stage.add_process("b").await;
+    stage.ok("container drain a --no-wait").await;
+    has_done(&stage, "killed", "start start").await;
+    assert!(stage.ok("agent get killed").await.contains("has had 2 attempts"));
+    assert_eq!(outcome(&stage, "tidy").await, (None, 1, true));
+    let_end(&stage, "killed");
+    let is_named = async || {
+        stage
+            .ok("container ls -o json")
+            .await
+            .contains("waiting for job patient/1")
+    };
+    stage
+        .cluster
+        .eventually("the drain names the job", is_named)
+        .await;
+    let_end(&stage, "patient");
+    stage.ok("container drain a").await;
+    assert_eq!(outcome(&stage, "patient").await, (Some(0), 1, false));
+    has_done(&stage, "patient", "start end").await;
+    has_done(&stage, "tidy", "start").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_runner_returns_with_the_results_of_its_jobs() {
+    let mut stage = Stage::with_processes(&["a"]).await;
+    start_job(&stage, "plain", "", "").await;
+    start_job(&stage, "once", "--at-most-once", "").await;
+    let mut runner = stage.processes.remove(0);
+    runner.signal(Signal::SIGKILL);
+    runner.wait();
+    let_end(&stage, "plain");
+    let_end(&stage, "once");
+    assert_eq!(outcome(&stage, "once").await, (None, 1, true));
+    stage.add_process("a").await;
+    for name in ["plain", "once"] {
+        assert_eq!(outcome(&stage, name).await, (Some(0), 1, false), "{name}");
+        has_done(&stage, name, "start end").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_lease_is_a_counted_attempt_or_an_unknown_outcome() {
+    let stage = Stage::with_processes(&["a"]).await;
+    stage
+        .fails(
+            "agent deploy --name both --at-most-once --restart on-failure -- true",
+            2,
+            "at_most_once",
+        )
+        .await;
+    start_job(&stage, "plain", "--restart never", "echo $$ > $F.pid; ").await;
+    start_job(&stage, "once", "--at-most-once", "echo $$ > $F.pid; ").await;
+    (0..3).for_each(|at| stage.cluster.signal(at, Signal::SIGSTOP));
+    for file in ["plain.pid", "once.pid"] {
+        let pid = std::fs::read_to_string(stage.cluster.dir.path().join(file)).unwrap();
+        let is_gone = async || !std::path::Path::new("/proc").join(pid.trim()).exists();
+        stage
+            .cluster
+            .eventually("the lease has stopped the job", is_gone)
+            .await;
+    }
+    (0..3).for_each(|at| stage.cluster.signal(at, Signal::SIGCONT));
+    stage.cluster.serving().await;
+    let_end(&stage, "plain");
+    assert_eq!(outcome(&stage, "plain").await, (Some(0), 2, false));
+    assert_eq!(outcome(&stage, "once").await, (None, 1, true));
+    has_done(&stage, "plain", "start start end").await;
+    has_done(&stage, "once", "start").await;
+}

@@ -44,7 +44,8 @@ async fn an_expiring_lease_stops_agents_in_order_and_is_named() {
         let agent = stage
             .reaches(name, AgentState::Running, "renewed its lease")
             .await;
-        assert_eq!(agent.restarts, 0);
+        // Only a job repeats work.
+        assert_eq!(agent.restarts, u32::from(name == "job"));
     }
 }
 

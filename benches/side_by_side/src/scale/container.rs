@@ -51,6 +51,7 @@ pub fn hello(name: &str, boot: u64, chosen: bool) -> Result<Hello, Failure> {
             ..HostInfo::default()
         }),
         placements: Vec::new(),
+        results: Vec::new(),
     })
 }
 

@@ -15,6 +15,7 @@ const COLUMNS = [
   { title: "Started", cell: (row) => age(row.started_at) },
   { title: "Duration", numeric: true, cell: (row) => (row.ended_at === null ? NONE : duration(row.ended_at - row.started_at)) },
   { title: "Exit code", numeric: true, optional: true, cell: (row) => row.exit_code ?? NONE },
+  { title: "Attempts", numeric: true, optional: true, cell: (row) => row.attempts ?? NONE },
 ];
 
 /** @param {import("./types.js").Agent} agent */

@@ -16,7 +16,7 @@
  */
 /**
  * @typedef {{number: number, due: number | null, started_at: number, ended_at: number | null, result: string,
- *   exit_code: number | null}} Run
+ *   exit_code: number | null, attempts?: number}} Run
  */
 /**
  * @typedef {object} Agent

@@ -138,6 +138,9 @@ fn way_out(agent: &Agent, replica: &ReplicaView) -> Option<String> {
         (Desired::Running, AgentState::Stopped) if is_over && agent.spec.kind != AgentKind::Job => {
             format!("`quorate agent restart {name}` runs it again")
         }
+        (Desired::Running, AgentState::Failed) if replica.outcome_unknown => {
+            format!("check what it has done before you repeat it with `quorate agent start {name}`")
+        }
         (Desired::Running, AgentState::Failed) if is_over => {
             format!("{}, and `restart` or `update` tries again", logs())
         }

@@ -184,7 +184,7 @@ impl Row for WithBundles<'_> {
 
 impl Row for crate::model::JobRun {
     fn head(_: bool) -> Vec<&'static str> {
-        vec!["RUN", "DUE", "STARTED", "TOOK", "RESULT", "EXIT CODE"]
+        vec!["RUN", "DUE", "STARTED", "TOOK", "RESULT", "EXIT CODE", "ATTEMPTS"]
     }
 
     fn cells(&self, _: bool) -> Vec<String> {
@@ -196,6 +196,7 @@ impl Row for crate::model::JobRun {
             or_dash(took.map(|seconds| format!("{seconds:.1}s"))),
             word(&self.result),
             or_dash(self.exit_code),
+            or_dash((self.attempts > 0).then_some(self.attempts)),
         ]
     }
 }
@@ -263,6 +264,12 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
             "\nschedule: {} ({}); next run: {next}\n",
             schedule.cron, schedule.timezone
         ))?;
+        if let Some(at) = progress.last_success {
+            print_lines(&format!("last success: {} ago\n", age(at)))?;
+        }
+        if progress.skipped > 0 {
+            print_lines(&format!("runs skipped in a row: {}\n", progress.skipped))?;
+        }
         if !progress.runs.is_empty() {
             print_lines("\n")?;
             output.rows(&progress.runs, agent)?;
@@ -280,6 +287,12 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
         }
     }
     for replica in agent.replicas.iter().filter(|_| output.is_table()) {
+        if replica.attempts > 1 {
+            print_lines(&format!(
+                "\nreplica {} has had {} attempts, so it may have repeated work\n",
+                replica.ordinal, replica.attempts
+            ))?;
+        }
         if let Some(went_back) = replica.went_back {
             print_lines(&format!(
                 "\n{} ago, replica {} {}\n",

@@ -125,7 +125,7 @@ pub struct SpecArgs {
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(in crate::cli) stop_grace: Option<u64>,
-    /// Time for a replica to finish its messages and calls before a planned change stops it, such as 5m
+    /// Time for a replica to finish its messages, calls or job before a planned change stops it, such as 5m
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(in crate::cli) drain: Option<u64>,
     /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
@@ -147,6 +147,9 @@ pub struct SpecArgs {
     /// Give the agent keys, which are addressed as AGENT@KEY and each have their own state, timers and message order
     #[arg(long)]
     pub(in crate::cli) keyed: bool,
+    /// Run as a job that starts at most once per run; if it is interrupted, its outcome is unknown
+    #[arg(long)]
+    pub(in crate::cli) at_most_once: bool,
     /// Run as a job at the times of this cron expression, such as '0 3 * * *'
     #[arg(long, value_name = "CRON")]
     pub(in crate::cli) schedule: Option<String>,
@@ -262,7 +265,11 @@ impl SpecArgs {
             ("allow.call", list(&self.allow_call)),
             ("allow.read", list(&self.allow_read)),
             ("keyed", json!(self.keyed.then_some(true))),
-            ("kind", json!(self.schedule.as_ref().map(|_| "job"))),
+            (
+                "kind",
+                json!((self.schedule.is_some() || self.at_most_once).then_some("job")),
+            ),
+            ("at_most_once", json!(self.at_most_once.then_some(true))),
             ("schedule.cron", json!(self.schedule)),
             ("schedule.timezone", json!(self.timezone)),
             ("sleep_after_seconds", json!(self.sleep_after)),

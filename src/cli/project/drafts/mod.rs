@@ -29,7 +29,7 @@ pub(crate) const DEPLOYMENT_LABEL: &str = "quorate.deployment";
 
 /// The fields that the further processes of a `Procfile` do not inherit.
 const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_after_seconds progress_seconds checkpoint \
-    handover kind schedule subscribe keyed keys mailbox retry affinity anti_affinity";
+    handover kind schedule at_most_once subscribe keyed keys mailbox retry affinity anti_affinity";
 
 /// An agent to deploy.
 #[derive(Debug)]

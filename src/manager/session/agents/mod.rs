@@ -4,3 +4,4 @@ pub(super) mod desired;
 pub(super) mod list;
 pub(super) mod report_window;
 pub(super) mod reports;
+pub(super) mod results;

@@ -153,6 +153,8 @@ async fn open(
     let boot = hello.boot;
     // First of all: who is not known must not take a session's place.
     recognize(core, author, id, identity).await?;
+    let results = crate::session::agents::results::JobResults::of(&hello);
+    results.commit(core, author).await;
     // This runner's lease is running out, while those that wait for their first list are already renewing theirs.
     core.first_lists.give_way();
     let connect = Command::Container(ContainerCommand::Connect {
@@ -193,6 +195,8 @@ async fn open(
     // This state has every placement that the runner received before it asked for this session.
     core.consensus.at_least(known, deadline).await.map_err(late)?;
     drop(slot);
+    // A placement may have ended meanwhile, and the runner deletes its result with the first list.
+    results.commit(core, author).await;
     if resumes && may_check_later(core, &hello.placements) {
         let start = desired::standing(&core.consensus.objects(), id, boot, opened)?
             .starts

@@ -114,6 +114,16 @@ pub(in crate::session) async fn answer(
                 holds_messages: placement.is_some_and(|one| state.holds_messages(one)),
             })
         }
+        RunnerCall::CheckAttempt { placement, restarts } => {
+            let state = core.consensus.objects();
+            let own = state
+                .placement(placement)
+                .filter(|one| one.container == author.container);
+            Err(match own.is_some_and(|one| state.allows_attempt(one, restarts)) {
+                true => CallResponse::Recorded,
+                false => CallResponse::Failed("the attempt has not been counted".into()),
+            })
+        }
         RunnerCall::OfferEngine => add_engine(core, author, &mut stream).await,
         RunnerCall::Departure => report_departure(core, author).await,
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,

@@ -38,6 +38,7 @@ fn hello() -> Hello {
         },
         assessment: Some(found()),
         placements: vec![report()],
+        results: Vec::new(),
     }
 }
 

@@ -462,6 +462,7 @@ fn hello(name: &str, boot: u64) -> Hello {
         resources: Resources::default(),
         assessment: None,
         placements: Vec::new(),
+        results: Vec::new(),
     }
 }
 

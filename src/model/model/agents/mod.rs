@@ -7,6 +7,7 @@ pub(super) mod dependency;
 mod draining;
 pub(super) mod emergency;
 pub(super) mod health;
+mod jobs;
 pub(super) mod placement;
 pub(super) mod policy;
 pub(super) mod replicas;

@@ -76,6 +76,12 @@ pub struct Replica {
     /// Log time of the last of its restarts; zero if there was none.
     #[serde(default)]
     pub restarted_at: Timestamp,
+    /// How often a job's process may have started in its current or last run. Zero for services, and before cluster version 4.
+    #[serde(default)]
+    pub attempts: u32,
+    /// Whether a job has failed only because its result is not known.
+    #[serde(default)]
+    pub outcome_unknown: bool,
 }
 
 named!(
@@ -92,7 +98,9 @@ named!(
         "move_at",
         "asleep",
         "earlier_restarts",
-        "restarted_at"
+        "restarted_at",
+        "attempts",
+        "outcome_unknown"
     ]
 );
 
@@ -106,6 +114,14 @@ impl Replica {
             waiting_since: now,
             ..Self::default()
         };
+    }
+
+    /// Like [`Self::begin_anew`], within one run of a job: the attempts are kept.
+    #[doc(hidden)]
+    pub fn begin_next_attempt(&mut self, now: Timestamp) {
+        let attempts = self.attempts;
+        self.begin_anew(now);
+        self.attempts = attempts;
     }
 }
 

@@ -95,6 +95,8 @@ pub enum RunResult {
     Skipped,
     /// An operator stopped the job, or the next run replaced this one.
     Stopped,
+    /// A replica was interrupted and not started again. It may have done all, some or none of its work.
+    Unknown,
 }
 
 /// One run of a scheduled job.
@@ -113,9 +115,12 @@ pub struct JobRun {
     pub result: RunResult,
     /// The exit code of the first replica that failed, or 0; null if there is none.
     pub exit_code: Option<u8>,
+    /// The highest number of attempts among the replicas. Absent if none has been placed.
+    #[serde(default, skip_serializing_if = "super::spec::is_zero")]
+    pub attempts: u32,
 }
 
-named!(JobRun, omit & []);
+named!(JobRun, omit & ["attempts"]);
 
 /// The progress of a job's schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,9 +138,24 @@ pub struct JobRuns {
     pub past: Vec<JobRun>,
     /// The number of the last run.
     pub last_number: u64,
+    /// The number of runs that were skipped since the last one started.
+    #[serde(default)]
+    pub skipped: u64,
+    /// The number of all skipped runs.
+    #[serde(default)]
+    pub skipped_total: u64,
+    /// The value of [`Self::last_success`] once that run has left `past`.
+    #[doc(hidden)]
+    pub earlier_success: Option<Timestamp>,
+    /// The value of [`Self::last_result`] once that run has left `past`.
+    #[doc(hidden)]
+    pub earlier_result: Option<RunResult>,
 }
 
-named!(JobRuns, omit & []);
+named!(
+    JobRuns,
+    omit & ["skipped", "skipped_total", "earlier_success", "earlier_result"]
+);
 
 /// The number of past runs that are kept.
 const HISTORY: usize = 10;
@@ -151,6 +171,7 @@ impl JobRuns {
             ended_at: None,
             result: RunResult::Running,
             exit_code: None,
+            attempts: 0,
         }
     }
 
@@ -171,6 +192,20 @@ impl JobRuns {
                 ..run
             });
         }
+    }
+
+    /// When the last successful run ended.
+    #[doc(hidden)]
+    pub fn last_success(&self) -> Option<Timestamp> {
+        let run = self.past.iter().rfind(|run| run.result == RunResult::Succeeded);
+        run.and_then(|run| run.ended_at).or(self.earlier_success)
+    }
+
+    /// The result of the last run that started and has ended.
+    #[doc(hidden)]
+    pub fn last_result(&self) -> Option<RunResult> {
+        let run = self.past.iter().rfind(|run| run.result != RunResult::Skipped);
+        run.map(|run| run.result).or(self.earlier_result)
     }
 
     /// The time of the next run. This may evaluate a cron expression, so apply must not call it.

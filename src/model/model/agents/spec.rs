@@ -189,6 +189,7 @@ pub struct AgentSpec {
     pub expose: Option<Box<Expose>>,
     /// How long a replica may finish its messages and calls before a planned change stops it, in seconds. The default is an hour for
     /// scale-down, sleep and rebalance. For updates and moves it is 120, or a changed `stop_grace_seconds`, if another replica can serve.
+    /// For a job, it limits how long a drain waits for the job to finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 86400)]
     pub drain_seconds: Option<u32>,
@@ -207,6 +208,10 @@ pub struct AgentSpec {
     /// rollback that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Box<FilesPolicy>>,
+    /// Starts each replica of a job at most once per run. If it is interrupted, it fails with an unknown outcome. By default an
+    /// interrupted job starts again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_most_once: bool,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -264,7 +269,8 @@ named!(
         "retry",
         "container",
         "depends_on",
-        "files"
+        "files",
+        "at_most_once"
     ]
 );
 
@@ -284,8 +290,8 @@ fn default_replicas() -> u32 {
     1
 }
 
-fn is_zero(seconds: &u32) -> bool {
-    *seconds == 0
+pub(super) fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 pub(super) fn default_grace() -> u64 {
@@ -299,7 +305,7 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.files.is_some() {
+        if self.files.is_some() || self.at_most_once {
             return 4;
         }
         if self.has_writable_code() || self.is_released() || self.has_exact_image() {
@@ -359,6 +365,7 @@ impl AgentSpec {
             priority: self.priority,
             preemptible: self.preemptible,
             restart: self.restart,
+            at_most_once: self.at_most_once,
             stop_signal: self.stop_signal,
             stop_grace_seconds: self.stop_grace_seconds,
             drain_seconds: self.drain_seconds,

@@ -111,6 +111,7 @@ impl AgentSpec {
         self.check_keys()?;
         self.check_retry()?;
         self.check_schedule()?;
+        self.check_at_most_once()?;
         self.check_sleep()?;
         self.check_expose()?;
         self.check_update()

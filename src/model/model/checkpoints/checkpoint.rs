@@ -176,6 +176,9 @@ pub enum RunnerCall {
         placement: PlacementId,
         version: Revision,
     },
+    /// Asks whether a job's restart has been counted, and may go ahead. If so, the answer is [`CallResponse::Recorded`].
+    #[doc(hidden)]
+    CheckAttempt { placement: PlacementId, restarts: u32 },
 }
 
 /// A manager's response to a [`RunnerCall`].

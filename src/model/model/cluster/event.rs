@@ -268,6 +268,8 @@ pub enum EventType {
     EmergencyStopped,
     /// An operator resumed an emergency stop.
     EmergencyResumed,
+    /// A scheduled job has skipped a run. Of consecutive skips, the 1st, 2nd, 4th, 8th and so on are reported.
+    RunSkipped,
 }
 
 /// A fact about one object.

@@ -30,6 +30,10 @@ pub const PROTOCOL: Versions = Versions::between(11, SAVES_VERSION);
 #[doc(hidden)]
 pub const SAVES_VERSION: u16 = 14;
 
+/// The version that added [`Hello::results`] and [`RunnerCall::CheckAttempt`](crate::model::RunnerCall::CheckAttempt).
+#[doc(hidden)]
+pub const ATTEMPTS_VERSION: u16 = 14;
+
 /// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
 #[doc(hidden)]
 pub const DETACHED_VERSION: u16 = 13;
@@ -190,6 +194,10 @@ pub struct Hello {
     /// [`LIST_PART`] the others are reported in the session.
     #[serde(default)]
     pub placements: Vec<PlacementReport>,
+    /// The results of jobs that the runner has on its disk, newest first. Their placements may have ended.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub results: Vec<PlacementReport>,
 }
 
 named!(
@@ -202,7 +210,8 @@ named!(
         "capabilities",
         "resources",
         "assessment",
-        "placements"
+        "placements",
+        "results"
     ]
 );
 

@@ -191,7 +191,7 @@ fn differs(old: ProcessActivity, new: ProcessActivity) -> bool {
     (old.busy, old.idle) != (new.busy, new.idle) || old.calls.abs_diff(new.calls) > old.calls / 8
 }
 
-pub(super) async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
+pub(in crate::runner) async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
     let (mut stream, _place) = uplink.call(call).await.ok()?;
     hear(&mut stream).await.ok()
 }

@@ -1,4 +1,4 @@
-//! Delays a process's stop signal until it has finished its messages and calls, for as long as the managers allow.
+//! Stops a process. The signal waits until it has finished its messages and calls, for as long as the managers allow.
 
 use std::{pin::pin, time::Duration};
 
@@ -14,8 +14,12 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
-    model::{AgentSpec, CallResponse, RunnerCall, session::DETACHED_VERSION},
-    runner::streams::proxy::Endpoint,
+    model::{AgentSpec, AgentState, CallResponse, RunnerCall, session::DETACHED_VERSION},
+    runner::{
+        blocking,
+        process::{shim::control::Request, shim_link::ShimExit},
+        streams::proxy::Endpoint,
+    },
 };
 
 /// The time between two requests for the drain time. The longest one is also the delay of a pause during a drain.
@@ -58,8 +62,43 @@ impl Lifecycle<'_> {
         };
         match end {
             Some(end @ ProcessEnd::Itself { code, .. }) if !spec.restarts_after(code == 0) => end,
+            Some(end @ ProcessEnd::Unknown(_)) => end,
             _ => ProcessEnd::Ordered,
         }
+    }
+
+    /// The stop signal, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
+    ///
+    /// Returns how the main process ended, if it had already exited by itself or may have completed its work.
+    pub(super) async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
+        self.report(AgentState::Stopping, why.into());
+        let policy = self.stop_policy();
+        let requested = self.process.request(Request::Stop(policy));
+        // The request fails if the shim is from an older release, or has just exited.
+        let needs_signal = !requested && self.recorded_exit().await.is_none();
+        if needs_signal {
+            self.process.signal(policy.signal);
+        }
+        let succeeded = tokio::select! {
+            status = self.process.wait() => Some(status.is_ok_and(|status| status.success())),
+            () = sleep(policy.grace) => None,
+            () = fenced => None,
+            () = self.actor.context.hurry.cancelled() => None,
+        };
+        if succeeded.is_none() {
+            let _ = self.process.kill().await;
+        }
+        match self.recorded_exit().await {
+            // After a plain signal the status may be the program's answer to it.
+            Some(ShimExit::Status(_)) if !needs_signal => Some(self.ended(None).await),
+            _ if succeeded == Some(true) => self.actor.after_clean_stop(),
+            _ => None,
+        }
+    }
+
+    async fn recorded_exit(&self) -> Option<ShimExit> {
+        let home = self.actor.context.facilities.dirs.home(self.actor.id);
+        blocking(move || ShimExit::read(&home)).await
     }
 }
 

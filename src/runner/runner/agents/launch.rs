@@ -85,6 +85,9 @@ impl Actor {
                 Ok(ready) => ready,
                 Err(words) => return ProcessEnd::not_started(words),
             };
+        if let Err(why) = self.record_attempt(order, restarts, None).await {
+            return ProcessEnd::not_started(why);
+        }
         match self.context.facilities.spawner.spawn(launch, wiring).await {
             Ok(process) => {
                 Lifecycle {
@@ -168,11 +171,13 @@ impl Actor {
     pub(super) async fn how_it_ended(&self, keeper: Option<ExitStatus>) -> ProcessEnd {
         let dirs = &self.context.facilities.dirs;
         let (home, log) = (dirs.home(self.id), dirs.log(self.id));
-        let shutdown = self.context.shutdown.clone();
+        let (shutdown, clean_stop) = (self.context.shutdown.clone(), self.after_clean_stop());
         blocking(
             move || match ShimExit::read(&home).or(keeper.map(ShimExit::Status)) {
                 // An init system may signal all of the runner's processes at once. That interrupts the program, as a stop does.
-                Some(ShimExit::Terminated(_)) if shutdown.is_cancelled() => ProcessEnd::Interrupted,
+                Some(ShimExit::Terminated(status)) if shutdown.is_cancelled() => clean_stop
+                    .filter(|_| status.success())
+                    .unwrap_or(ProcessEnd::Interrupted),
                 Some(ShimExit::Status(status) | ShimExit::Terminated(status)) => ProcessEnd::Itself {
                     code: exit_code(status),
                     words: ending(status, last_words(&log).as_deref()),

@@ -31,7 +31,6 @@ use crate::{
                 control::{Request, StopPolicy},
                 signals::Scope,
             },
-            shim_link::ShimExit,
         },
         streams::proxy::Endpoint,
     },
@@ -52,6 +51,8 @@ pub(in crate::runner) enum ProcessEnd {
     LeaseExpired,
     /// It received SIGTERM together with its runner.
     Interrupted,
+    /// It is a job that may have done its work, and must not start again.
+    Unknown(String),
 }
 
 /// How a placement got its process.
@@ -65,6 +66,15 @@ pub(in crate::runner) enum Origin {
 }
 
 impl Origin {
+    /// What happened to the previous process.
+    pub(super) fn interruption(self) -> &'static str {
+        match self {
+            Self::AfterLease => "stopped because no manager renewed its lease in time",
+            Self::AfterInterruption => "received SIGTERM together with its runner",
+            _ => "interrupted while its runner was down",
+        }
+    }
+
     /// Part of the new process's reason, because the report of its predecessor's end rarely reaches a manager.
     fn words(self) -> Option<&'static str> {
         match self {
@@ -204,7 +214,7 @@ impl Lifecycle<'_> {
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {
                     let exited = self.stop(&words, fenced).await;
-                    return exited.unwrap_or(ProcessEnd::Itself { code, words });
+                    return exited.filter(|end| !matches!(end, ProcessEnd::Unknown(_))).unwrap_or(ProcessEnd::Itself { code, words });
                 }
                 Ok(()) = passed.changed() => {
                     self.setup.record.healthy = *passed.borrow_and_update();
@@ -243,8 +253,10 @@ impl Lifecycle<'_> {
         let _ = self.process.kill().await;
         tracing::warn!(replica = %self.actor.replica, "stopped a replica: no manager renewed this runner's lease in time");
         // It may have finished while this runner stood still.
+        let killed = exit_code(ExitStatus::from_raw(Signal::SIGKILL as i32));
         match self.actor.how_it_ended(None).await {
             finished @ ProcessEnd::Itself { code: 0, .. } => finished,
+            failed @ ProcessEnd::Itself { code, .. } if code != killed && self.order.spec.is_job() => failed,
             _ => ProcessEnd::LeaseExpired,
         }
     }
@@ -365,39 +377,6 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// The stop signal, the grace, SIGKILL. An exclusive agent's grace ends with its lease.
-    ///
-    /// Returns how the main process ended, if it had already exited by itself.
-    pub(super) async fn stop(&mut self, why: &str, fenced: impl Future<Output = ()>) -> Option<ProcessEnd> {
-        self.report(AgentState::Stopping, why.into());
-        let policy = self.stop_policy();
-        let requested = self.process.request(Request::Stop(policy));
-        // The request fails if the shim is from an older release, or has just exited.
-        let needs_signal = !requested && self.recorded_exit().await.is_none();
-        if needs_signal {
-            self.process.signal(policy.signal);
-        }
-        let exited = tokio::select! {
-            _ = self.process.wait() => true,
-            () = sleep(policy.grace) => false,
-            () = fenced => false,
-            () = self.actor.context.hurry.cancelled() => false,
-        };
-        if !exited {
-            let _ = self.process.kill().await;
-        }
-        match self.recorded_exit().await {
-            // After a plain signal the status may be the program's answer to it.
-            Some(ShimExit::Status(_)) if !needs_signal => Some(self.ended(None).await),
-            _ => None,
-        }
-    }
-
-    async fn recorded_exit(&self) -> Option<ShimExit> {
-        let home = self.actor.context.facilities.dirs.home(self.actor.id);
-        blocking(move || ShimExit::read(&home)).await
-    }
-
     pub(super) fn stop_policy(&self) -> StopPolicy {
         let spec = self.actor.latest(self.order).spec;
         StopPolicy {
@@ -443,7 +422,7 @@ impl Lifecycle<'_> {
         );
     }
 
-    fn report(&self, state: AgentState, reason: String) {
+    pub(super) fn report(&self, state: AgentState, reason: String) {
         self.actor
             .report(self.order, state, reason, self.setup.record.restarts);
     }

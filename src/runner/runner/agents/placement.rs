@@ -43,6 +43,7 @@ use crate::{
         blocking,
         bundles::cache::Hold,
         checkpoints::checkpoint::{self, CheckpointFile},
+        jobs::{LAST_OUTPUT, Outcome},
         process::{program::AgentIdentity, shim_link::ShimExit},
     },
 };
@@ -60,12 +61,6 @@ const CRASHES_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Between two looks for the end of a shim that can't be reached.
 const LOOK: Duration = Duration::from_millis(100);
-
-/// How long the report of a final exit waits for the upload of the last output. After the report, a pool may remove the container.
-const LAST_OUTPUT: Duration = Duration::from_secs(1);
-
-/// The same for the export of the whole log, which a final burst can make long.
-const LAST_EXPORT: Duration = Duration::from_secs(5);
 
 /// The desired state of a placement's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,10 +133,15 @@ impl Actor {
             let _ = before.await;
         }
         self.context.facilities.tails.watch(self.id, self.replica);
+        let mut is_first = true;
         while self.orders.has_changed().is_ok() || earlier.is_some() {
             let mut order = self.orders.borrow().clone();
-            let past = self.see_out(&mut order, earlier.take()).await;
-            let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0));
+            let mut past = self.see_out(&mut order, earlier.take()).await;
+            if std::mem::take(&mut is_first) {
+                past = self.recall_attempt(&order, past).await;
+            }
+            let finished = matches!(past, Some((ProcessEnd::Itself { code, .. }, _)) if !order.spec.restarts_after(code == 0))
+                || matches!(past, Some((ProcessEnd::Unknown(_), _)));
             match order.want {
                 TargetState::Run | TargetState::StandBy => self.keep_running(&mut order, past).await,
                 TargetState::Prepare => self.prepare(&order).await,
@@ -235,30 +235,26 @@ impl Actor {
                 ProcessEnd::Interrupted => Origin::AfterInterruption,
                 _ => Origin::Started,
             };
+            let spec = self.latest(order).spec;
             let (code, words) = match end {
                 ProcessEnd::Ordered => return,
-                // No restart is counted: that would fail a roll-out, and the spec is not at fault.
-                ProcessEnd::Abandoned | ProcessEnd::LeaseExpired | ProcessEnd::Interrupted => continue,
-                ProcessEnd::Itself { code, words } => (code, words),
+                ProcessEnd::Itself { code, words } => (Some(code), words),
+                ProcessEnd::Unknown(words) => (None, words),
+                _ if spec.at_most_once => (None, origin.interruption().to_owned()),
+                // A service counts no restart: that would fail a rollout, and its spec is not at fault.
+                _ => {
+                    if spec.is_job() && self.orders.borrow().continues(order) {
+                        restarts = restarts.saturating_add(1);
+                        let words = format!("{}; starting again", origin.interruption());
+                        self.report(order, AgentState::Starting, words, restarts);
+                    }
+                    continue;
+                }
             };
-            if !self.latest(order).spec.restarts_after(code == 0) {
-                let state = if code == 0 {
-                    AgentState::Stopped
-                } else {
-                    AgentState::Failed
-                };
-                let words = self.save_before_leaving(order, words, restarts).await;
-                let (tails, export) = (&self.context.facilities.tails, &self.context.facilities.export);
-                tokio::join!(
-                    tails.flushed(Some(self.id), LAST_OUTPUT),
-                    export.flushed(LAST_EXPORT)
-                );
-                let report = self.observed(order, state, words, restarts);
-                return self.context.reports.put(PlacementReport {
-                    exit_code: Some(code),
-                    ..report
-                });
-            }
+            let Some(code) = code.filter(|code| spec.restarts_after(*code == 0)) else {
+                let outcome = Outcome { code, reason: words };
+                return Box::pin(self.finish(order, outcome, restarts)).await;
+            };
             let long_enough = if code == 0 { WORKED } else { HEALTHY };
             if began.elapsed() >= long_enough {
                 backoff.reset();
@@ -295,6 +291,9 @@ impl Actor {
 
     /// Waits until the agent has all it needs and may act, and then for the end of its process.
     async fn one_life(&self, order: &mut DesiredPlacement, restarts: u32, origin: Origin) -> ProcessEnd {
+        if restarts > 0 && order.spec.is_job() {
+            Box::pin(self.attempt_counted(order, restarts)).await;
+        }
         let (latest, _bundles) = match self.provided(order, restarts).await {
             Ok(Some(provided)) => provided,
             Ok(None) => return ProcessEnd::Ordered,
@@ -418,7 +417,7 @@ impl Actor {
             .put(self.observed(order, state, reason, restarts));
     }
 
-    fn observed(
+    pub(in crate::runner) fn observed(
         &self,
         order: &DesiredPlacement,
         state: AgentState,

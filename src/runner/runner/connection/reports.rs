@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::{
     model::{
-        PlacementId,
+        AgentState, PlacementId,
         session::{FromRunner, PlacementReport, TELEMETRY_VERSION},
         text::without_output,
     },
@@ -58,12 +58,12 @@ impl Reports {
         });
     }
 
-    /// Whether a placement's latest report has a final exit code.
+    /// Whether a placement's latest report has a final exit code, or an unknown outcome.
     pub(in crate::runner) fn has_result(&self, placement: PlacementId) -> bool {
         let latest = self.latest.borrow();
         latest
             .get(&placement)
-            .is_some_and(|report| report.exit_code.is_some())
+            .is_some_and(|report| report.exit_code.is_some() || report.state == AgentState::Failed)
     }
 
     /// Forgets a placement.
@@ -123,7 +123,7 @@ pub(super) fn take_counts(services: &RunnerServices) -> impl Iterator<Item = Fro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{AgentId, AgentState, ReplicaId};
+    use crate::model::{AgentId, ReplicaId};
 
     fn report(n: u64, state: AgentState) -> PlacementReport {
         PlacementReport {

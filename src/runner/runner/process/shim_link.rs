@@ -19,7 +19,7 @@ use std::{
     },
     path::{Path, PathBuf},
     process::ExitStatus,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use nix::{
@@ -63,6 +63,18 @@ impl ShimExit {
             Self::Abandoned => writeln!(io::stderr(), "abandoned"),
             Self::Failed(why) => writeln!(io::stderr(), "{why}"),
         };
+        if matches!(self, Self::Status(_)) {
+            // A job's result must survive a power cut, even if no runner is there to record it.
+            let _ = io::stderr()
+                .as_fd()
+                .try_clone_to_owned()
+                .and_then(|fd| File::from(fd).sync_data());
+        }
+    }
+
+    /// When the last shim of a placement recorded its outcome. Blocks.
+    pub(in crate::runner) fn written_at(home: &Path) -> Option<SystemTime> {
+        fs::metadata(home.join(ENDING)).ok()?.modified().ok()
     }
 
     /// What the last shim of a placement has left; nothing if it was killed. Blocks.

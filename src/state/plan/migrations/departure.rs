@@ -37,6 +37,7 @@ fn is_leaving(state: &State, placement: &Placement) -> bool {
     placement.role != PlacementRole::Active
         || placement.is_terminal()
         || !state.shall_run(placement)
+        || state.awaits_job(placement, state.now())
         || state.moving().any(|one| one.replica == placement.replica)
 }
 

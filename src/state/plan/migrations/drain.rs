@@ -49,7 +49,9 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
             continue;
         };
         let mut obstacle = None;
-        for source in state.staying_in(container.id) {
+        let staying = state.staying_in(container.id);
+        let (jobs, others): (Vec<_>, Vec<_>) = staying.partition(|one| state.awaits_job(one, state.now()));
+        for source in others {
             match plan_move(&mut supposed, source, &mut stopped) {
                 Ok(begin) => commands.push(begin),
                 Err(why) => obstacle = obstacle.or_else(|| words(state, source, &why)),
@@ -64,7 +66,9 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
         }
         // While replicas leave, those that wait for their turn are no news.
         let gets_on = supposed.moving().any(|one| one.from == container.id);
-        let obstacle = obstacle.filter(|_| !gets_on);
+        let obstacle = obstacle
+            .or_else(|| waiting_for(state, &jobs))
+            .filter(|_| !gets_on);
         if obstacle != drain.obstacle {
             let id = container.id;
             commands.push(MigrationCommand::NoteObstacle { id, obstacle });
@@ -134,6 +138,20 @@ fn plan_move(
 fn pool_trouble(state: &State, agent: AgentId) -> Option<String> {
     let key = state.agent(agent)?.spec.image_key()?;
     state.image_pool(&key)?.trouble.clone()
+}
+
+/// Names the running jobs that a drain waits for.
+fn waiting_for(state: &State, jobs: &[&Arc<Placement>]) -> Option<String> {
+    let replica = jobs.first()?.replica;
+    let name = &state.agent(replica.agent)?.spec.name;
+    let more = match jobs.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    Some(format!(
+        "waiting for job {name}/{}{more} to finish; `quorate agent stop {name}` cancels it",
+        replica.ordinal
+    ))
 }
 
 /// An obstacle as the state keeps it, so that the two can be compared.

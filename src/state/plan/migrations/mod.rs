@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod departure;
 pub(super) mod drain;
+#[cfg(test)]
+mod job_tests;
 pub(super) mod rebalance;
 #[cfg(test)]
 pub(super) mod tests;

@@ -166,7 +166,10 @@ impl State {
                     .replicas
                     .iter_mut()
                     .filter(|replica| !pauses || replica.ended.is_none());
-                anew.for_each(|replica| replica.begin_anew(now));
+                anew.for_each(|replica| match pauses {
+                    true => replica.begin_next_attempt(now),
+                    false => replica.begin_anew(now),
+                });
             });
         }
         if runs && !pauses {
@@ -184,13 +187,23 @@ impl State {
     /// Gives replicas that have ended in such a state a new placement, and so a new epoch.
     pub(in crate::state) fn revive(&mut self, id: AgentId, which: impl Fn(AgentState) -> bool) {
         let replicas = self.agents.get(&id).map(|agent| self.replicas(agent));
+        let run = self
+            .agents
+            .get(&id)
+            .and_then(|agent| agent.runs.as_ref()?.current);
+        let is_same_run = run.is_some_and(|run| run.attempts > 0);
         let now = self.now;
         for status in replicas
             .into_iter()
             .flatten()
             .filter(|status| which(status.state))
         {
-            self.change_replica(status.id, |replica| replica.begin_anew(now));
+            self.change_replica(status.id, |replica| {
+                match is_same_run && status.state.is_unplaced() {
+                    true => replica.begin_next_attempt(now),
+                    false => replica.begin_anew(now),
+                }
+            });
             if let Some(placement) = &status.active {
                 self.stop_placement(placement, self.reasons().replica_restarting());
             }

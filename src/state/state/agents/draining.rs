@@ -1,7 +1,8 @@
 //! Draining: before a planned stop, a replica gets no new work and may finish what it has.
 //!
 //! Nothing is stored for it. The runner of a stopping placement repeatedly asks for its drain time, so a pause, an emergency stop
-//! or the loss of the other replicas also ends a drain that is under way.
+//! or the loss of the other replicas also ends a drain that is under way. A job gets its time before it is told to stop: see
+//! [`super::jobs`].
 
 use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{

@@ -6,6 +6,7 @@ mod crashes;
 mod draining;
 pub(super) mod emergency;
 pub mod fit;
+mod jobs;
 pub(super) mod placement;
 mod prefetch;
 pub(super) mod replica;

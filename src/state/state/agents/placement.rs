@@ -101,6 +101,7 @@ impl State {
         self.change_replica(id, |replica| {
             (replica.epoch, replica.reason, replica.unschedulable) = (epoch, None, false);
         });
+        self.count_placement(id);
     }
 
     /// Gives the room of some placements to a more important replica, whose process starts once theirs have ended.
@@ -141,7 +142,7 @@ impl State {
                 && (spec.checkpoint.is_some() || !spec.keeps_files());
             let loses_little = (spec.may_overlap() || can_resume) && !self.is_unsaved(placement);
             spec.priority < to.priority
-                && (spec.preemptible || loses_little)
+                && (spec.preemptible || loses_little && !spec.at_most_once)
                 && self.may_interrupt(placement, self.preemption_time())
         };
         let agent = self.agents.get(&placement.replica.agent);
@@ -206,6 +207,9 @@ impl State {
                 replica.earlier_restarts = restarts;
             }
         });
+        if was_active && self.starts_at_most_once(known.replica) {
+            self.end_as_unknown(known.replica);
+        }
         self.drop_surplus(agent);
         self.close_run(agent);
     }

@@ -150,7 +150,7 @@ pub(in crate::state) fn status(
     active: Option<Arc<Placement>>,
 ) -> ReplicaStatus {
     let state = state_of(agent, id, replica, active.as_deref());
-    let reason = match (&active, &replica.reason, state) {
+    let reason: Arc<str> = match (&active, &replica.reason, state) {
         (Some(placement), ..) if placement.is_in_doubt() => {
             "it is not known to be running, because its container is unresponsive".into()
         }
@@ -167,6 +167,10 @@ pub(in crate::state) fn status(
         (None, Some(reason), _) => reason.clone(),
         (None, None, AgentState::Pending) => cluster.reasons().replica_pending().into(),
         (None, None, _) => "stopped by an operator".into(),
+    };
+    let reason = match replica.outcome_unknown {
+        true => format!("outcome unknown: {reason}").into(),
+        false => reason,
     };
     ReplicaStatus {
         id,

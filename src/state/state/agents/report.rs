@@ -11,11 +11,13 @@ use crate::{
 };
 
 impl State {
-    /// Whether a report of a container's runner would change anything, here or in any later state: one that is not about a
-    /// placement there does not, nor one that has been overtaken.
+    /// Whether a report of a container's runner would change anything, here or in any later state: an overtaken one does not,
+    /// nor one about a placement that has ended, unless it has a job's missing result.
     pub fn report_matters(&self, container: ContainerId, report: &PlacementReport) -> bool {
-        let container = self.containers.get(&container);
-        container.is_some_and(|container| self.reported(container, report).is_some())
+        let known = self.containers.get(&container);
+        known.is_some_and(|known| {
+            self.reported(known, report).is_some() || self.is_late_result(container, report)
+        })
     }
 
     /// Takes a report of a container's runner in.
@@ -23,6 +25,10 @@ impl State {
         let reported = self.reported(container, report);
         if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal()) {
             self.note_unsaved(known, &report.reason);
+        }
+        if let Some((known, _)) = &reported {
+            self.count_restarts(known, report);
+            self.note_unknown_outcome(known, report);
         }
         let failure = reported
             .as_ref()
@@ -49,6 +55,8 @@ impl State {
             }
             None => {}
         }
+        // This includes a job that finished just before it was told to stop.
+        self.take_late_result(container.id, report);
         if let Some(replica) = failure {
             self.fail_probation(replica, &report.reason);
         }

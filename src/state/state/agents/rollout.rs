@@ -112,10 +112,13 @@ impl State {
         let is_tried = has_slept && self.awake_replicas(agent.id).next().is_some();
         let serves = is_tried || unfinished.is_some() || live.iter().any(|one| one.running_since.is_some());
         if !serves || agent.spec.kind == AgentKind::Job {
+            // A job that cannot start again finishes its run with the earlier spec and inputs.
+            let keeps_running = before.spec.at_most_once && agent.spec.at_most_once;
             // There is nothing to keep healthy, and nothing to go back to.
             self.change_agent(before.id, |agent| agent.rollout = None);
             return live
                 .iter()
+                .filter(|_| !keeps_running)
                 .for_each(|placement| self.stop_placement(placement, reason));
         }
         let from = unfinished.map_or(before.generation, |rollout| rollout.from);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::{
     command::DueRun,
     model::{
-        Agent, AgentId, AgentState, Desired, JobRun, JobRuns, OverlapPolicy, RunResult, Timestamp,
-        hub::Occurrence,
+        Agent, AgentId, AgentState, Desired, EventType, JobRun, JobRuns, OverlapPolicy, RunResult, Subject,
+        Timestamp, hub::Occurrence,
     },
     state::{Index, State},
 };
@@ -22,6 +22,21 @@ fn wake(agent: &Agent) -> Option<(Timestamp, AgentId)> {
     let (schedule, runs) = agent.spec.schedule.as_ref().zip(agent.runs.as_ref())?;
     let waits = runs.planned && runs.current.is_some() && schedule.queues();
     (agent.desired == Desired::Running && !waits).then_some((runs.due, agent.id))
+}
+
+/// The result and the exit code of a run, once all its replicas have ended. A known failure outranks an unknown outcome.
+fn result_of(agent: &Agent) -> Option<(RunResult, Option<u8>)> {
+    let replicas = || agent.replicas.iter().take(agent.spec.replicas as usize);
+    if replicas().any(|replica| replica.ended.is_none()) {
+        return None;
+    }
+    let failed = replicas()
+        .filter(|one| one.ended != Some(AgentState::Stopped) || one.exit_code.is_some_and(|code| code != 0));
+    Some(match failed.min_by_key(|one| one.outcome_unknown) {
+        None => (RunResult::Succeeded, Some(0)),
+        Some(one) if one.outcome_unknown => (RunResult::Unknown, None),
+        Some(one) => (RunResult::Failed, one.exit_code),
+    })
 }
 
 impl Index {
@@ -50,8 +65,15 @@ impl State {
                 current: None,
                 past: Vec::new(),
                 last_number: 0,
+                skipped: 0,
+                skipped_total: 0,
+                earlier_success: None,
+                earlier_result: None,
             })
         }));
+        if self.is_v4() {
+            (runs.earlier_success, runs.earlier_result) = (runs.last_success(), runs.last_result());
+        }
         if runs.rule != rule {
             (runs.rule, runs.due, runs.planned) = (rule, self.now, false);
         }
@@ -72,21 +94,41 @@ impl State {
     /// Ends the current run of a job if all its replicas have ended.
     pub(super) fn close_run(&mut self, id: AgentId) {
         let in_run = |agent: &&Arc<Agent>| agent.runs.is_some() && !agent.is_between_runs();
-        let Some(agent) = self.agents.get(&id).filter(in_run) else {
+        let agent = self.agents.get(&id).filter(in_run);
+        if let Some((result, exit_code)) = agent.and_then(|agent| result_of(agent)) {
+            let now = self.now;
+            self.change_runs(id, |runs| runs.end(result, exit_code, now));
+        }
+    }
+
+    /// Updates a last run that ended as unknown, after a replica's result has arrived.
+    pub(super) fn correct_unknown_run(&mut self, id: AgentId) {
+        let agent = self.agents.get(&id).filter(|agent| agent.is_between_runs());
+        if let Some(result) = agent.and_then(|agent| result_of(agent)) {
+            self.change_runs(id, |runs| {
+                let last = runs.past.iter_mut().rfind(|run| run.result != RunResult::Skipped);
+                if let Some(run) = last.filter(|run| run.result == RunResult::Unknown) {
+                    (run.result, run.exit_code) = result;
+                }
+            });
+        }
+    }
+
+    /// Makes an operator's restart or update of a job a new run, with its own count of attempts. A scheduled run that may start
+    /// again only gets another attempt.
+    pub(super) fn repeat_job(&mut self, id: AgentId) {
+        let Some(agent) = self
+            .agents
+            .get(&id)
+            .filter(|agent| self.is_v4() && agent.spec.is_job())
+        else {
             return;
         };
-        let replicas = || agent.replicas.iter().take(agent.spec.replicas as usize);
-        if replicas().any(|replica| replica.ended.is_none()) {
-            return;
+        if agent.runs.is_none() {
+            self.revive(id, |_| true);
+        } else if agent.spec.at_most_once && !agent.is_between_runs() {
+            self.begin_run(id, None);
         }
-        let failed = replicas().find(|one| {
-            one.ended != Some(AgentState::Stopped) || one.exit_code.is_some_and(|code| code != 0)
-        });
-        let (result, exit_code) = failed.map_or((RunResult::Succeeded, Some(0)), |one| {
-            (RunResult::Failed, one.exit_code)
-        });
-        let now = self.now;
-        self.change_runs(id, |runs| runs.end(result, exit_code, now));
     }
 
     /// Starts a run of a scheduled job for an operator. Returns false, and does nothing, for other agents and during a run.
@@ -103,6 +145,7 @@ impl State {
         self.change_runs(id, |runs| {
             runs.end(RunResult::Stopped, None, now);
             runs.current = Some(runs.new_run(due, now));
+            runs.skipped = 0;
         });
         self.revive(id, |_| true);
     }
@@ -124,8 +167,9 @@ impl State {
             .as_ref()
             .is_some_and(|one| one.overlap == OverlapPolicy::Replace);
         let starts = occurrence.due.is_some() && (agent.is_between_runs() || replaces);
+        let skips = !starts && agent.runs.as_ref().is_some_and(|runs| runs.planned);
         self.change_runs(id, |runs| {
-            if runs.planned && !starts {
+            if skips {
                 let run = runs.new_run(occurrence.due.or(Some(runs.due)), now);
                 runs.record(JobRun {
                     result: RunResult::Skipped,
@@ -136,6 +180,27 @@ impl State {
         });
         if starts {
             self.begin_run(id, occurrence.due);
+        } else if skips && self.is_v4() {
+            self.count_skipped_run(id);
+        }
+    }
+
+    fn count_skipped_run(&mut self, id: AgentId) {
+        let (mut skipped, mut current) = (0_u64, None);
+        self.change_runs(id, |runs| {
+            runs.skipped += 1;
+            runs.skipped_total += 1;
+            (skipped, current) = (runs.skipped, runs.current);
+        });
+        // A schedule that is due every second must not displace all other events.
+        if skipped.is_power_of_two() {
+            let why = match current {
+                Some(run) => format!("run {} has not ended", run.number),
+                None => "it could not start on time".to_owned(),
+            };
+            let name = self.agents.get(&id).map(|agent| agent.spec.name.clone());
+            let reason = format!("skipped a run ({skipped} in a row): {why}");
+            self.tell_of(Subject::Agent(id), name, (EventType::RunSkipped, reason));
         }
     }
 

@@ -43,6 +43,7 @@ impl State {
             AgentEdit::Restart if self.run_by_hand(known) => {}
             AgentEdit::Restart if runs => {
                 self.revive(known.id, AgentState::is_terminal);
+                self.repeat_job(known.id);
                 self.wake_one(known.id, None, WOKEN_BY_OPERATOR);
                 self.restart(known.id, "restarted by an operator");
             }
@@ -98,10 +99,15 @@ impl State {
             self.check_bundles(&spec)?;
             self.check_state_dir(known, &spec)?;
         }
+        let finishes_run = spec.at_most_once
+            && known.spec.at_most_once
+            && spec.schedule.is_some()
+            && !known.is_between_runs();
         self.set_spec(known, spec);
         if same_process {
             self.revive(known.id, |state| state == AgentState::CrashLoop);
-        } else {
+        } else if !finishes_run {
+            self.repeat_job(known.id);
             self.revive(known.id, |state| state.is_terminal() || state.is_unplaced());
             // A broken update must fail now, and not when the next message arrives.
             self.wake_one(known.id, None, "woken to try the new spec");
@@ -132,6 +138,7 @@ impl State {
                 spec.name
             )));
         }
+        self.check_at_most_once(known, spec)?;
         self.check_replica_count(spec)?;
         self.check_volume_change(known, spec)?;
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;

@@ -93,6 +93,9 @@ impl State {
             ClusterCommand::LiftBreaker { condition } => self.lift_breaker(condition),
             ClusterCommand::Finalize { version } => {
                 let was_v3 = self.is_v3();
+                if *version >= 4 && !self.is_v4() {
+                    self.count_first_attempts();
+                }
                 self.cluster_version = self.cluster_version.max(*version);
                 if self.is_v3() && !was_v3 {
                     self.v3_since = self.revision;

@@ -149,6 +149,9 @@ impl State {
     }
 
     fn renew_epoch(&mut self, known: &Arc<Placement>) {
+        if self.starts_at_most_once(known.replica) {
+            return self.stop_placement(known, RECOVERED);
+        }
         let renewed = Placement {
             epoch: self.revision,
             reported: 0,

@@ -96,6 +96,7 @@ impl State {
             on_deadline,
             by_runner: false,
             discards: false,
+            started_at: self.is_v4().then_some(self.now),
         }
     }
 
@@ -116,7 +117,11 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn set_drain(&mut self, known: &Arc<Container>, drain: Option<Drain>) {
+    pub(in crate::state) fn set_drain(&mut self, known: &Arc<Container>, mut drain: Option<Drain>) {
+        // A repeated request does not give jobs more time.
+        if let Some((new, old)) = drain.as_mut().zip(known.drain.as_deref()) {
+            new.started_at = old.started_at.or(new.started_at);
+        }
         if known.drain.as_deref() != drain.as_ref() {
             let drain = drain.map(Arc::new);
             self.replace_container(
@@ -187,7 +192,10 @@ impl State {
     }
 
     fn is_forced_out(&self, placement: &Placement, container: &Container, now: Timestamp) -> bool {
-        self.discards_unsaved(container, now) || self.is_forced(container, now) && !self.is_unsaved(placement)
+        self.discards_unsaved(container, now)
+            || self.is_forced(container, now)
+                && !self.is_unsaved(placement)
+                && !self.awaits_job(placement, now)
     }
 
     /// Whether the replicas in a container are stopped without regard to their budgets.

@@ -75,6 +75,8 @@ impl State {
             "the replica is waiting to be replaced by a rollout"
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
             "the replica's container is unresponsive"
+        } else if agent.spec.at_most_once {
+            "the job is `at_most_once`, so it cannot start again elsewhere; wait until it has ended, or stop it"
         } else if is_optional && self.is_unsaved(source) {
             "its state directory is not saved, so a move would lose files; `quorate cluster health` shows the cause, and how to force the move"
         } else {
@@ -130,7 +132,10 @@ impl State {
             .and_then(|from| from.drain.as_ref());
         let still_wanted = match wanted.cause {
             MigrationCause::Operator => true,
-            MigrationCause::Drain => drain.is_some_and(|drain| drain.state == DrainState::Draining),
+            MigrationCause::Drain => {
+                drain.is_some_and(|drain| drain.state == DrainState::Draining)
+                    && !self.awaits_job(source, self.now)
+            }
             MigrationCause::Rebalance => self.rebalance.is_some(),
             MigrationCause::Update | MigrationCause::Preemption => {
                 self.gives_way(source) == Some(wanted.cause)

@@ -1,7 +1,7 @@
 //! Tests of the state machine: what each command may and may not do, and that any sequence of commands preserves the invariants.
 
 mod access;
-mod agents;
+pub(crate) mod agents;
 mod bundles;
 mod checkpoints;
 mod chunks;

@@ -93,7 +93,9 @@ impl<'a> Session<'a> {
         let placements = told.next(&reports.borrow_and_update(), LIST_PART);
         let mut found = runner.looking.found.clone();
         let assessment = found.borrow_and_update().as_deref().cloned();
-        let hello = runner.hello(assessment, placements)?;
+        let mut hello = runner.hello(assessment, placements)?;
+        let dirs = runner.facilities.dirs.clone();
+        hello.results = crate::runner::jobs::stored_results(dirs, identity.container).await;
         link.send(&FromRunner::Hello {
             protocol: spoken(),
             hello,

@@ -44,7 +44,9 @@ impl fmt::Display for FilterFailure<'_> {
             Self::AwaitsReboot => {
                 f.write_str("does not have the replica's state directory, whose machine is reconnecting")
             }
-            Self::RunnerBefore04 => f.write_str("has a runner older than 0.4, which cannot read its saves"),
+            Self::RunnerBefore04 => f.write_str(
+                "has a runner older than 0.4, which cannot read its saves or enforce `at_most_once`",
+            ),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
                 f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
@@ -142,7 +144,9 @@ impl FilterFailure<'_> {
             Self::AwaitsReboot => {
                 format!("{n} {does} not have its state directory, whose machine is reconnecting")
             }
-            Self::RunnerBefore04 => format!("{n} {has} a runner older than 0.4, which cannot read its saves"),
+            Self::RunnerBefore04 => format!(
+                "{n} {has} a runner older than 0.4, which cannot read its saves or enforce `at_most_once`"
+            ),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {
                 format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")

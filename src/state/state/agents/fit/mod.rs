@@ -137,7 +137,7 @@ pub enum FilterFailure<'a> {
     },
     /// A pool created the container, and it has been used by another namespace, or by agents outside the agent's namespace.
     OtherNamespace,
-    /// The container's runner cannot read the format of the agent's saves.
+    /// The container's runner cannot read the format of the agent's saves, or would ignore `at_most_once`.
     RunnerBefore04,
     /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
     AwaitsReboot,
@@ -241,7 +241,9 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.needs_runner_0_3() && !capabilities.is_0_3_or_later() {
             return Err(FilterFailure::RunnerBefore03);
         }
-        if !capabilities.is_0_4_or_later() && (self.spec.keeps_files() || self.needs_runner_0_4()) {
+        if !capabilities.is_0_4_or_later()
+            && (self.spec.keeps_files() || self.spec.at_most_once || self.needs_runner_0_4())
+        {
             return Err(FilterFailure::RunnerBefore04);
         }
         self.anti_affinity(offer.container)?;

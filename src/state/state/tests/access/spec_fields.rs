@@ -31,7 +31,7 @@ const HARMLESS: &[(&str, &str)] = &[
     (
         "update.max_parallel update.min_healthy update.settle_seconds update.deadline_seconds update.on_failure handover \
          rebalance preemptible schedule.cron schedule.timezone schedule.missed schedule.overlap autoscale.min autoscale.target \
-         depends_on.until retry.first_delay_seconds retry.max_delay_seconds retry.timer_seconds retry.message_seconds",
+         at_most_once depends_on.until retry.first_delay_seconds retry.max_delay_seconds retry.timer_seconds retry.message_seconds",
         "it decides when the agent's own replicas run and its own messages are retried",
     ),
     (

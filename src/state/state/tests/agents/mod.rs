@@ -4,5 +4,6 @@ mod crashes;
 mod deploy;
 mod emergency;
 mod endings;
+pub(crate) mod jobs;
 mod runs;
 pub(super) mod updates;

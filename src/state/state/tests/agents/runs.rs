@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     command::AgentEdit,
-    model::{Desired, RunResult, golden::stays},
+    model::{Desired, EventType, RunResult, golden::stays},
     state::tests::{migration_fixture::changing, property::invariants::bytes, *},
 };
 
@@ -143,4 +143,34 @@ fn stopping_a_job_ends_its_run_and_starting_it_resumes_only_the_schedule() {
     assert_eq!(bench.runs().len(), 1, "a run must not start early");
     assert_eq!(command.since(), 2);
     stays("state/tests/golden/runs.txt", [("run", command)]);
+}
+
+#[test]
+fn skipped_runs_are_counted_and_do_not_hide_the_last_success() {
+    let mut bench = hourly(json!({})).at_version(4);
+    let progress = |bench: &StateFixture| bench.state.agent(AgentId(1)).unwrap().runs.clone().unwrap();
+    bench.lead_after(60);
+    bench.exit_with(0);
+    let succeeded = bench.state.now();
+    (0..21).for_each(|_| bench.lead_after(60));
+    bench.state = State::read_from(&*bytes(&bench.state)).unwrap();
+    let runs = progress(&bench);
+    assert_eq!(
+        (runs.skipped, runs.last_success(), runs.last_result()),
+        (20, Some(succeeded), Some(RunResult::Succeeded))
+    );
+    let events = bench.state.events(None).unwrap();
+    let skips = events.iter().filter(|one| one.what == EventType::RunSkipped);
+    assert_eq!(
+        Vec::from_iter(skips.map(|one| one.reason.clone())),
+        [1, 2, 4, 8, 16]
+            .map(|count| "skipped a run (N in a row): run 2 has not ended".replace('N', &count.to_string()))
+    );
+    bench.exit_with(1);
+    bench.lead_after(60);
+    let runs = progress(&bench);
+    assert_eq!(
+        (runs.skipped, runs.skipped_total, runs.last_success()),
+        (0, 20, Some(succeeded))
+    );
 }

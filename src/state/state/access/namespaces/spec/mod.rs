@@ -137,6 +137,7 @@ impl SpecCheck<'_> {
             progress_seconds: _,
             output: _,
             preemptible: _,
+            at_most_once: _,
             update: _,
             handover: _,
             rebalance: _,

@@ -1,0 +1,202 @@
+//! Counts the attempts of jobs, settles the outcome of interrupted ones, and makes drains wait for those that are running.
+//!
+//! An attempt is counted before its process starts: when the replica gets an epoch, or when its runner reports a restart.
+//! `Replica::attempts` is therefore an upper bound. It is reset for each run, so a placement whose replica has no attempts belongs to
+//! an earlier run, and its result is ignored. Nothing is counted before cluster version 4, which turns all of these rules off.
+
+use std::sync::Arc;
+
+use super::emergency::RESUMED_WHILE_STOPPING;
+use crate::{
+    command::Rejection,
+    model::{
+        Agent, AgentSpec, AgentState, ContainerId, ContainerState, Desired, OnDeadline, Placement,
+        PlacementRole, Replica, ReplicaId, Timestamp, session::PlacementReport,
+    },
+    state::{State, cluster::quota::bounded},
+};
+
+impl State {
+    /// A replica of a job that has been placed in its current or last run.
+    fn attempted(&self, id: ReplicaId) -> Option<(&Agent, &Replica)> {
+        let agent = self.agents.get(&id.agent).filter(|agent| agent.spec.is_job())?;
+        let replica = agent.replica(id.ordinal).filter(|replica| replica.attempts > 0)?;
+        Some((agent.as_ref(), replica))
+    }
+
+    pub(in crate::state) fn starts_at_most_once(&self, id: ReplicaId) -> bool {
+        self.agents
+            .get(&id.agent)
+            .is_some_and(|agent| agent.spec.at_most_once)
+    }
+
+    /// Counts the attempt that starts with a new epoch. Every attempt but the first is also a restart.
+    pub(super) fn count_placement(&mut self, id: ReplicaId) {
+        if self.is_v4()
+            && self
+                .agents
+                .get(&id.agent)
+                .is_some_and(|agent| agent.spec.is_job())
+        {
+            self.change_replica(id, |replica| replica.earlier_restarts = replica.attempts);
+            self.add_attempts(id, 1);
+        }
+    }
+
+    /// Counts the restarts that a runner has made since its previous report.
+    pub(super) fn count_restarts(&mut self, known: &Placement, report: &PlacementReport) {
+        let more = report.restarts.saturating_sub(known.restarts);
+        if more > 0 && known.role == PlacementRole::Active && self.attempted(known.replica).is_some() {
+            self.add_attempts(known.replica, more);
+        }
+    }
+
+    /// Starts the count for the jobs that are running when the cluster is finalized.
+    pub(in crate::state) fn count_first_attempts(&mut self) {
+        for one in self.placements.clone().values() {
+            let is_live = one.role == PlacementRole::Active && self.shall_run(one) && !one.is_terminal();
+            if is_live && self.spec_of(one).is_some_and(|spec| spec.is_job()) {
+                self.add_attempts(one.replica, one.restarts.saturating_add(1));
+            }
+        }
+    }
+
+    fn add_attempts(&mut self, id: ReplicaId, more: u32) {
+        let mut attempts = 0;
+        self.change_replica(id, |replica| {
+            replica.attempts = replica.attempts.saturating_add(more);
+            attempts = replica.attempts;
+        });
+        let runs = self.touch_agent(id.agent).and_then(|agent| agent.runs.as_mut());
+        if let Some(run) = runs.and_then(|runs| Arc::make_mut(runs).current.as_mut()) {
+            run.attempts = run.attempts.max(attempts);
+        }
+    }
+
+    /// Whether a runner may restart a job: the placement should still run, and that restart has been counted.
+    #[doc(hidden)]
+    pub fn allows_attempt(&self, placement: &Placement, restarts: u32) -> bool {
+        self.shall_run(placement) && !placement.is_terminal() && placement.restarts >= restarts
+    }
+
+    /// Ends a job's replica without a result, unless it has ended already.
+    pub(super) fn end_as_unknown(&mut self, id: ReplicaId) {
+        if self
+            .attempted(id)
+            .is_some_and(|(_, replica)| replica.ended.is_none())
+        {
+            self.change_replica(id, |replica| {
+                (replica.ended, replica.outcome_unknown) = (Some(AgentState::Failed), true);
+            });
+        }
+    }
+
+    /// Handles a failure without an exit code, which is how a runner reports that a job may have done its work.
+    pub(super) fn note_unknown_outcome(&mut self, known: &Placement, report: &PlacementReport) {
+        let is_unknown = report.state == AgentState::Failed && report.exit_code.is_none();
+        // After a pause, a preemption or an update, the job is expected to start again.
+        let is_drained = || {
+            let is_wanted =
+                |agent: &Arc<Agent>| agent.desired == Desired::Running && !agent.is_outdated(known);
+            self.container(known.container)
+                .is_some_and(|one| one.drain.is_some())
+                && self.agents.get(&known.replica.agent).is_some_and(is_wanted)
+                && known.displaced.is_none()
+                && known.reason != RESUMED_WHILE_STOPPING
+        };
+        if is_unknown && known.role == PlacementRole::Active && (self.shall_run(known) || is_drained()) {
+            self.end_as_unknown(known.replica);
+        }
+    }
+
+    /// Whether a report has the result of a job's latest attempt, whose placement has ended.
+    pub(super) fn is_late_result(&self, container: ContainerId, report: &PlacementReport) -> bool {
+        let Some((agent, replica)) = report.exit_code.and_then(|_| self.attempted(report.replica)) else {
+            return false;
+        };
+        let is_current = || {
+            report.epoch >= agent.restarted
+                && agent
+                    .spec_of(report.generation)
+                    .is_some_and(|spec| spec.runs_as(&agent.spec))
+        };
+        replica.previous == Some((report.placement, container))
+            && replica.epoch == report.epoch
+            && is_final(&agent.spec, report)
+            && (replica.outcome_unknown || replica.ended.is_none() && is_current())
+    }
+
+    pub(super) fn take_late_result(&mut self, container: ContainerId, report: &PlacementReport) {
+        if self.is_late_result(container, report) {
+            self.change_replica(report.replica, |replica| {
+                (replica.ended, replica.exit_code) = (Some(report.state), report.exit_code);
+                (replica.outcome_unknown, replica.unschedulable) = (false, false);
+                replica.reason = Some(bounded(&report.reason).into());
+            });
+            self.correct_unknown_run(report.replica.agent);
+            self.close_run(report.replica.agent);
+        }
+    }
+
+    /// Whether a job could start again if this result waited for its runner's session.
+    ///
+    /// In a ready container the placement's own report is better, because it follows the job's last output. It also follows the
+    /// last save, so a job with files waits for it for as long as the placement exists.
+    #[doc(hidden)]
+    pub fn is_urgent_result(&self, container: ContainerId, report: &PlacementReport) -> bool {
+        let Some(placement) = self.placements.get(&report.placement) else {
+            return self.is_late_result(container, report);
+        };
+        self.container(container)
+            .is_some_and(|one| one.state != ContainerState::Ready)
+            && self
+                .spec_of(placement)
+                .is_some_and(|spec| is_final(spec, report) && !spec.has_saves())
+            && self.report_matters(container, report)
+    }
+
+    /// Whether the drain of a placement's container leaves it running, because it is a job that still has time to finish.
+    pub(crate) fn awaits_job(&self, placement: &Placement, now: Timestamp) -> bool {
+        let container = self.container(placement.container);
+        let drain = container.and_then(|one| one.drain.as_deref());
+        let Some(((agent, replica), drain)) = self.attempted(placement.replica).zip(drain) else {
+            return false;
+        };
+        let spec = &agent.spec;
+        // No operator watches a pool's drain, so it always has a limit.
+        let is_of_pool = drain.on_deadline == OnDeadline::Force && !drain.discards;
+        let limit = match is_of_pool {
+            true => Some(spec.surplus_drain_seconds()),
+            false => spec.drain_seconds.map(u64::from),
+        };
+        let waited = now.since(drain.started_at.unwrap_or_default()).as_secs();
+        let cannot_start = placement.state == AgentState::Starting
+            && spec.inputs().any(|(key, _)| self.input_version(&key).is_none());
+        // A job that keeps failing would hold the drain for ever, and its next attempt may as well start elsewhere.
+        let has_retried =
+            placement.restarts > 0 && drain.started_at.is_some_and(|at| replica.restarted_at > at);
+        !placement.is_terminal() && !has_retried && !cannot_start && limit.is_none_or(|limit| waited < limit)
+    }
+
+    /// Rejects turning `at_most_once` on during an attempt, whose runner may be too old for it or about to restart it.
+    pub(super) fn check_at_most_once(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
+        let is_turned_on = spec.at_most_once && !known.spec.at_most_once;
+        let is_unfinished = |replica: &Replica| replica.attempts > 0 && replica.ended.is_none();
+        if is_turned_on && known.replicas.iter().any(is_unfinished) {
+            return Err(Rejection::Busy(format!(
+                "job `{}` has already started, so it cannot become `at_most_once`: wait until it has ended, or stop it",
+                spec.name
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a report has an exit code after which a job is not retried.
+fn is_final(spec: &AgentSpec, report: &PlacementReport) -> bool {
+    spec.is_job()
+        && report.state.is_terminal()
+        && report
+            .exit_code
+            .is_some_and(|code| !spec.restarts_after(code == 0))
+}

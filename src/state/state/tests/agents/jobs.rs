@@ -1,0 +1,230 @@
+//! Tests of the attempts and outcomes of jobs.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::{
+    command::{AgentEdit, ClusterCommand, MigrationCommand, Selection},
+    model::{Desired, OnDeadline, RunResult},
+    state::tests::{migration_fixture::changing, *},
+};
+
+pub(crate) const FIRST: ContainerId = ContainerId(1);
+
+fn connect_as(bench: &mut StateFixture, id: u64, version: &str) {
+    let mut command = bench.connecting(id, 1, None, bench.container(id).resources);
+    if let Command::Container(ContainerCommand::Connect { capabilities, .. }) = &mut command {
+        capabilities.runner = version.into();
+    }
+    bench.apply(command).unwrap();
+}
+
+/// The job `a1`, running in the first of two containers.
+pub(crate) fn running(mut fields: Value) -> StateFixture {
+    let mut bench = StateFixture::with_room(2).at_version(4);
+    (1..=2).for_each(|id| connect_as(&mut bench, id, "0.4.0"));
+    fields["kind"] = json!("job");
+    bench.deploy_with(1, 100, fields);
+    // This starts a run if there is a schedule.
+    bench.desire(1, Desired::Running).unwrap();
+    assert!(bench.place(1, 1));
+    bench.runners_report();
+    bench
+}
+
+fn scheduled(at_most_once: bool) -> StateFixture {
+    running(json!({"schedule": {"cron": "0 * * * *"}, "at_most_once": at_most_once}))
+}
+
+pub(crate) fn success(bench: &StateFixture) -> PlacementReport {
+    PlacementReport {
+        exit_code: Some(0),
+        ..bench.seen(1, AgentState::Stopped)
+    }
+}
+
+/// The state, the attempts, and whether the outcome is unknown.
+pub(crate) fn status(bench: &StateFixture) -> (AgentState, u32, bool) {
+    let replica = bench.state.agent(AgentId(1)).unwrap().replica(1).unwrap();
+    (bench.agent(1).state, replica.attempts, replica.outcome_unknown)
+}
+
+fn history(bench: &StateFixture) -> Vec<(RunResult, u32)> {
+    let runs = bench.state.agent(AgentId(1)).unwrap().runs.as_ref().unwrap();
+    runs.past
+        .iter()
+        .chain(&runs.current)
+        .map(|run| (run.result, run.attempts))
+        .collect()
+}
+
+fn lose(bench: &mut StateFixture) {
+    bench.judge(1, ContainerState::Lost, true).unwrap();
+}
+
+pub(crate) fn force_drain(bench: &mut StateFixture, seconds: u64) {
+    let drain = MigrationCommand::Drain {
+        containers: Selection::One(FIRST, Precondition::Any),
+        within: Some(Duration::from_secs(seconds)),
+        on_deadline: OnDeadline::Force,
+    };
+    bench.apply(Command::Migration(drain)).unwrap();
+}
+
+/// Starts a drain as a pool does.
+pub(crate) fn drain_as_pool(bench: &mut StateFixture) {
+    let drain = bench
+        .state
+        .new_drain(Some(Duration::from_secs(120)), OnDeadline::Force);
+    let known = bench.state.known_container(FIRST).unwrap();
+    bench.state.set_drain(&known, Some(drain));
+}
+
+#[test]
+fn every_attempt_is_counted_until_the_next_run() {
+    let mut bench = scheduled(false);
+    let is_allowed = |bench: &StateFixture| {
+        bench
+            .state
+            .allows_attempt(bench.state.active(replica(1)).unwrap(), 1)
+    };
+    assert!(!is_allowed(&bench));
+    for _ in 0..2 {
+        bench
+            .say(
+                1,
+                1,
+                PlacementReport {
+                    restarts: 1,
+                    ..bench.seen(1, AgentState::Starting)
+                },
+            )
+            .unwrap();
+    }
+    assert!(is_allowed(&bench));
+    bench.desire(1, Desired::Paused).unwrap();
+    // It exits with 0 on the stop signal, and still continues after a pause.
+    bench.report(1, 1, AgentState::Failed).unwrap();
+    bench.apply(changing(1, AgentEdit::Resume)).unwrap();
+    assert!(bench.place(1, 1));
+    lose(&mut bench);
+    bench.update_command(1);
+    assert!(bench.place(1, 2));
+    assert_eq!(bench.state.replica(replica(1)).unwrap().restarts(), 3);
+    bench.say(2, 1, success(&bench)).unwrap();
+    bench.desire(1, Desired::Running).unwrap();
+    assert!(bench.place(1, 2));
+    assert_eq!(
+        history(&bench),
+        [(RunResult::Succeeded, 4), (RunResult::Running, 1)]
+    );
+}
+
+#[test]
+fn a_late_result_is_accepted_once_and_only_from_its_container() {
+    for (at_most_once, meanwhile) in [(false, RunResult::Running), (true, RunResult::Unknown)] {
+        let mut bench = scheduled(at_most_once);
+        let result = success(&bench);
+        assert!(!bench.state.is_urgent_result(FIRST, &result));
+        bench.judge(1, ContainerState::Suspect, false).unwrap();
+        assert!(bench.state.is_urgent_result(FIRST, &result));
+        lose(&mut bench);
+        bench.say(2, 1, result.clone()).unwrap();
+        assert_eq!(history(&bench), [(meanwhile, 1)]);
+        assert!(bench.state.is_urgent_result(FIRST, &result));
+        bench.say(1, 1, result.clone()).unwrap();
+        assert_eq!(status(&bench), (AgentState::Stopped, 1, false));
+        assert_eq!(history(&bench), [(RunResult::Succeeded, 1)]);
+        assert!(!bench.state.report_matters(FIRST, &result));
+    }
+}
+
+#[test]
+fn a_late_result_does_not_end_other_work() {
+    let changes: [fn(&mut StateFixture, &mut PlacementReport); 4] = [
+        |bench, _| assert!(bench.place(1, 2)),
+        |bench, _| bench.update_command(1),
+        |bench, _| assert!(bench.apply(changing(1, AgentEdit::Restart)).is_ok()),
+        |_, result| (result.state, result.exit_code) = (AgentState::Failed, Some(1)),
+    ];
+    for change in changes {
+        let mut bench = running(json!({"restart": "on_failure"}));
+        let mut result = success(&bench);
+        lose(&mut bench);
+        assert!(bench.state.report_matters(FIRST, &result));
+        change(&mut bench, &mut result);
+        bench.say(1, 1, result).unwrap();
+        assert!(!bench.agent(1).state.is_terminal());
+    }
+}
+
+#[test]
+fn an_interrupted_job_that_starts_at_most_once_waits_for_an_operator() {
+    let interruptions: [fn(&mut StateFixture); 4] = [
+        lose,
+        |bench| force_drain(bench, 0),
+        |bench| assert!(bench.report(1, 1, AgentState::Failed).is_ok()),
+        |bench| assert!(bench.desire(1, Desired::Paused).is_ok()),
+    ];
+    for interrupt in interruptions {
+        let mut bench = running(json!({"at_most_once": true}));
+        assert!(bench.apply(bench.moving(replica(1), 2)).is_err());
+        interrupt(&mut bench);
+        bench.runners_report();
+        bench.apply(changing(1, AgentEdit::Resume)).unwrap();
+        assert!(!bench.place(1, 2));
+        assert_eq!(status(&bench), (AgentState::Failed, 1, true));
+        assert!(bench.agent(1).reason.starts_with("outcome unknown: "));
+        bench.desire(1, Desired::Running).unwrap();
+        assert!(bench.place(1, 2));
+        assert_eq!(status(&bench), (AgentState::Assigned, 1, false));
+    }
+}
+
+#[test]
+fn an_update_leaves_a_run_that_starts_at_most_once_and_a_restart_replaces_it() {
+    let mut bench = scheduled(true);
+    bench.update_command(1);
+    bench.state.restart(AgentId(1), "a config has changed");
+    bench.runners_report();
+    assert_eq!(status(&bench), (AgentState::Running, 1, false));
+    bench.apply(changing(1, AgentEdit::Restart)).unwrap();
+    bench.runners_report();
+    assert!(bench.place(1, 2));
+    assert_eq!(
+        history(&bench),
+        [(RunResult::Stopped, 1), (RunResult::Running, 1)]
+    );
+}
+
+#[test]
+fn at_most_once_needs_version_4_a_new_runner_and_a_job_that_is_not_running() {
+    let mut bench = running(json!({}));
+    let spec = AgentSpec {
+        at_most_once: true,
+        ..(*bench.state.agent(AgentId(1)).unwrap().spec).clone()
+    };
+    let update = changing(1, AgentEdit::Update(spec.into()));
+    assert_eq!(update.since(), 4);
+    assert!(bench.apply(update.clone()).is_err());
+    bench.say(1, 1, success(&bench)).unwrap();
+    bench.apply(update).unwrap();
+    assert_eq!(bench.agent(1).state, AgentState::Stopped);
+    connect_as(&mut bench, 2, "0.3.0");
+    bench.desire(1, Desired::Running).unwrap();
+    assert!(!bench.place(1, 2) && bench.place(1, 1));
+}
+
+#[test]
+fn attempts_are_counted_from_the_finalization_on() {
+    let mut bench = StateFixture::with_room(1).at_version(3);
+    bench.running_in(&[1], 1, 100, json!({"kind": "job"}));
+    assert_eq!(status(&bench).1, 0);
+    for _ in 0..2 {
+        bench
+            .apply(Command::Cluster(ClusterCommand::Finalize { version: 4 }))
+            .unwrap();
+        assert_eq!(status(&bench).1, 1);
+    }
+}
