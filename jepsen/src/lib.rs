@@ -18,6 +18,7 @@
 //! | `beat`, `replica` | an agent that says when it lived; one that also says which spec and secret it has |
 //! | `stateful` | an agent that reports its code, and keeps a counter in its state directory |
 //! | `service` | the web application of the `availability` workload |
+//! | `job` | the program that jobs run, and its ledger |
 //! | `teller` | a keyed agent whose keys are bank accounts |
 //! | `local_api` | the calls that keyed agents make |
 //! | `canary` | a secret's value that must be found nowhere, and the search for it |
@@ -36,6 +37,7 @@ pub mod checker;
 pub mod cluster;
 pub mod disk;
 pub mod history;
+mod job;
 pub mod judge;
 mod local_api;
 pub mod machine;

@@ -124,6 +124,11 @@ impl Machine {
         {
             return Some(why.clone());
         }
+        let has_static = self.is_static || self.static_binary.is_some();
+        if tools.calendar && !(has_static && cfg!(target_arch = "x86_64")) {
+            let why = "skipping a week needs a static x86-64 binary: `make static` builds one, and `--static-binary` names it";
+            return Some(why.to_owned());
+        }
         if tools.clocks && self.is_static {
             return Some(
                 "libfaketime has no effect on static programs; name another with `--binary`".to_owned(),

@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::{Choice, Machine};
-use crate::{beat, matrix, nemesis, replica, report, run, service, stateful, teller, workload};
+use crate::{beat, job, matrix, nemesis, replica, report, run, service, stateful, teller, workload};
 
 /// Breaks a cluster of real managers under load, and judges what clients were told.
 ///
@@ -62,6 +62,16 @@ pub enum Verb {
     /// The program that the agent of the `bank` workload runs
     #[command(hide = true)]
     Teller,
+    /// The program that jobs run
+    #[command(hide = true)]
+    Job {
+        /// The directory of the ledgers
+        lives: PathBuf,
+        /// How long it works
+        millis: u64,
+        /// The number of attempts that fail
+        failures: u64,
+    },
     /// The program that agents of the `availability` workload run
     #[command(hide = true)]
     Serve {
@@ -186,6 +196,11 @@ pub fn act(options: &Options) -> Result<bool> {
             broken,
         } => return replica::act(lives, *edition, *broken).map(|()| true),
         Verb::Serve { lives, version } => return service::act(lives, version).map(|()| true),
+        Verb::Job {
+            lives,
+            millis,
+            failures,
+        } => return job::act(lives, *millis, *failures),
         Verb::Teller => return teller::act().map(|()| true),
         Verb::Stateful { evidence, edition } => return stateful::act(evidence, *edition).map(|()| true),
         _ => {}
@@ -226,6 +241,7 @@ async fn dispatch(verb: &Verb) -> Result<bool> {
         Verb::Beat { .. }
         | Verb::Replica { .. }
         | Verb::Stateful { .. }
+        | Verb::Job { .. }
         | Verb::Teller
         | Verb::Serve { .. } => Ok(true),
     }

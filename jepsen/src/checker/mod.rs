@@ -4,6 +4,7 @@
 //! again. What can't be decided within bounds, and what nothing was there to judge by, is [`Validity::Unknown`], which
 //! is no pass. What does not hold comes with the smallest evidence that shows it.
 
+pub mod alarms;
 pub mod append;
 pub mod availability;
 pub mod backlog;
@@ -16,6 +17,7 @@ pub mod enough;
 pub mod files;
 mod floor;
 pub mod freshness;
+pub mod jobs;
 pub mod last;
 pub mod linear;
 mod lives;

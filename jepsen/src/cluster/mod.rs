@@ -6,6 +6,7 @@
 
 mod backup;
 mod bundle;
+mod calendar;
 mod change;
 mod clock;
 mod engine;
@@ -30,6 +31,8 @@ use quorate::client::types::ClusterStatus;
 use tokio::time::{Instant, sleep};
 
 pub use self::bundle::JoinMode;
+use self::calendar::Calendar;
+pub(crate) use self::calendar::WEEK;
 pub use self::clock::Clock;
 use self::engine::EngineSetup;
 pub use self::engine::{Engine, EngineContainer, Guise, permitted as engines_permitted};
@@ -68,6 +71,8 @@ pub struct Needs {
     pub volumes: bool,
     pub disks: bool,
     pub clocks: bool,
+    /// Whether the wall clock of all managers and runners can skip weeks.
+    pub calendar: bool,
     /// Environment of every manager.
     pub environment: Vec<(String, String)>,
     /// Keys of every manager's configuration, each as `key=value`.
@@ -88,6 +93,7 @@ pub struct Cluster {
     pub runners: Vec<Arc<Runner>>,
     pub engine: Option<Engine>,
     pub network: Arc<dyn Network>,
+    pub(crate) calendar: Option<Calendar>,
     founders: u64,
     dir: PathBuf,
     /// Speaks to all managers that founded the cluster.
@@ -117,6 +123,11 @@ impl Cluster {
         recorder: Arc<Recorder>,
     ) -> Result<Arc<Self>> {
         let ledger = Arc::new(Ledger::open()?);
+        let calendar = needs
+            .calendar
+            .then(|| Calendar::create(dir, binary))
+            .transpose()?;
+        let binary = calendar.as_ref().map_or(binary, |one| one.binary.as_path());
         let bundle = dir.join("bundle");
         bundle::make(binary, &bundle).await?;
         let read = |name: &str| {
@@ -204,6 +215,7 @@ impl Cluster {
         };
         let cluster = Arc::new(Self {
             client,
+            calendar,
             founders: needs.managers,
             dir: dir.to_owned(),
             nodes,
@@ -411,16 +423,6 @@ impl Cluster {
     /// The managers that ended by themselves so far.
     pub fn ended_by_themselves(&self) -> Vec<Exit> {
         self.exits().clone()
-    }
-
-    /// What managers and runners log, each with whose it is.
-    pub fn logs(&self) -> Vec<(String, PathBuf)> {
-        let nodes = self.nodes.iter();
-        let nodes = nodes.map(|node| (format!("node {}", node.number), node.log()));
-        let runners = self.runners.iter();
-        let runners = runners.map(|runner| (runner.name.clone(), runner.log()));
-        let docked = self.engine.iter().flat_map(Engine::logs);
-        nodes.chain(runners).chain(docked).collect()
     }
 
     /// Where a file for the managers, such as a join token, may be put.

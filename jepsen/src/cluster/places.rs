@@ -1,15 +1,25 @@
 //! Where managers and runners leave anything on a disk.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::Cluster;
+use super::{Cluster, Engine};
 use crate::canary::{SearchedPath, Source};
 use crate::disk::Volume;
 
 impl Cluster {
+    /// The log files of managers and runners, with their owners.
+    pub fn logs(&self) -> Vec<(String, PathBuf)> {
+        let nodes = self.nodes.iter();
+        let nodes = nodes.map(|node| (format!("node {}", node.number), node.log()));
+        let runners = self.runners.iter();
+        let runners = runners.map(|runner| (runner.name.clone(), runner.log()));
+        let docked = self.engine.iter().flat_map(Engine::logs);
+        nodes.chain(runners).chain(docked).collect()
+    }
+
     /// The files and directories in which no secret may stand in the clear.
     pub fn places(&self) -> Vec<SearchedPath> {
         let logs = self.logs().into_iter().map(|(_, log)| (Source::Logs, log));

@@ -125,11 +125,11 @@ impl Runner {
         Ok(())
     }
 
-    /// Starts another runner from a copy of its directory, on the same node.
+    /// Copies its directory, as cloning its machine would.
     ///
     /// # Errors
-    /// It can't be copied or started.
-    pub async fn start_copy(&self) -> Result<Process> {
+    /// It cannot be copied.
+    pub async fn make_copy(&self) -> Result<()> {
         let copy = self.dir.join("copy");
         if copy.exists() {
             fs::remove_dir_all(&copy).context("a former copy can't be removed")?;
@@ -145,7 +145,15 @@ impl Runner {
             copy.join("start.json").exists(),
             "a runner can't be copied: {words}"
         );
-        self.spawn(&copy, &self.dir.join("copy.log"))
+        Ok(())
+    }
+
+    /// Starts another runner from that copy, on the same node.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn start_copy(&self) -> Result<Process> {
+        self.spawn(&self.dir.join("copy"), &self.dir.join("copy.log"))
     }
 
     fn command(&self) -> Result<Command> {
@@ -173,6 +181,7 @@ impl Runner {
                 &self.managers.join(","),
             ])
             .args(self.machine.iter().map(|name| format!("--machine={name}")))
+            .arg(format!("--set=labels.runner={}", self.name))
             .arg("--data-dir")
             .arg(data)
             .arg("--join-token-file")

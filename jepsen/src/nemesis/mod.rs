@@ -14,8 +14,10 @@ mod drive;
 mod engine;
 mod files;
 mod kill;
+mod lasting;
 mod leadership;
 mod links;
+mod machines;
 mod membership;
 mod outage;
 mod partition;
@@ -40,6 +42,8 @@ use serde_json::Value;
 pub use self::blobs::BLOB_ALL;
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
 pub(crate) use self::files::{REBOOT_IN_PLACE, SAVE_SEEN, SMALL_QUOTA};
+pub(crate) use self::lasting::LASTING;
+pub(crate) use self::machines::MACHINE_DRAIN;
 pub use self::outage::must_serve_during;
 pub use self::plan::{FAMILIES, LeftOut, Plan, families};
 pub use self::planned::PLANNED;
@@ -54,6 +58,8 @@ use crate::cluster::{Cluster, Engine};
 pub struct Tools {
     pub disks: bool,
     pub clocks: bool,
+    /// One wall clock for all managers and runners, which can skip weeks.
+    pub calendar: bool,
     /// A network of packets, not of streams.
     pub packets: bool,
     /// Spare nodes.
@@ -67,8 +73,10 @@ pub struct Tools {
     pub service: bool,
     /// Its agents with slow handlers and state directories.
     pub slow_work: bool,
-    /// A disk and a boot id for each runner of the `files` workload.
+    /// A disk and a boot id for each runner.
     pub volumes: bool,
+    /// The application of the `files` workload.
+    pub files: bool,
     /// A quota that is quick to fill, for the same workload.
     pub quota: bool,
 }
@@ -79,6 +87,7 @@ impl Tools {
         Self {
             disks: self.disks || other.disks,
             clocks: self.clocks || other.clocks,
+            calendar: self.calendar || other.calendar,
             packets: self.packets || other.packets,
             spare: self.spare.max(other.spare),
             runners: self.runners || other.runners,
@@ -87,6 +96,7 @@ impl Tools {
             service: self.service || other.service,
             slow_work: self.slow_work || other.slow_work,
             volumes: self.volumes || other.volumes,
+            files: self.files || other.files,
             quota: self.quota || other.quota,
         }
     }

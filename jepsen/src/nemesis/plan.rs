@@ -15,8 +15,10 @@ use super::disk::{DiskFailure, DiskFault};
 use super::engine::EngineFault;
 use super::files::FilesFault;
 use super::kill::Kill;
+use super::lasting::Lasting;
 use super::leadership::{Rolling, Transfer};
 use super::links::{LinkFault, LinkQuality};
+use super::machines::{MachineFault, Week};
 use super::membership::{Change, Membership};
 use super::outage::Outage;
 use super::partition::{Cut, Partition};
@@ -31,7 +33,7 @@ use super::{Fault, Tools, is_planned};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 25] = [
+pub const FAMILIES: [(&str, &str); 28] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -73,6 +75,12 @@ pub const FAMILIES: [(&str, &str); 25] = [
         "host",
         "machines of `files` that die, reboot after a power cut, or fill their disks",
     ),
+    ("lasting", "failures of `availability` that must raise an alert"),
+    (
+        "machine",
+        "runners' machines that change address, fill up, lose power or are drained",
+    ),
+    ("week", "a week passes, with machines on or off"),
     ("quota", "a quota that has no room for the saves of `files`"),
     (
         "everything",
@@ -153,6 +161,10 @@ impl Plan {
         ensure!(
             !tools.slow_work || lanes.iter().flatten().all(|fault| is_planned(fault.name())),
             "`slow` faults can be combined only with `planned` ones, because an accident may repeat a handler"
+        );
+        ensure!(
+            !(tools.calendar && (tools.clocks || tools.engines)),
+            "`week` faults cannot be combined with faults of clocks or engines, which have other clocks"
         );
         Ok(Self {
             lanes,
@@ -283,6 +295,9 @@ fn all() -> Vec<Arc<dyn Fault>> {
         boxed(Planned::ALL),
         boxed(Slow::ALL),
         boxed(FilesFault::ALL),
+        boxed(Lasting::ALL),
+        boxed(MachineFault::ALL),
+        boxed(Week::ALL),
         boxed([Transfer]),
         boxed([Rolling]),
         boxed([Crash]),

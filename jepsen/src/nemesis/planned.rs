@@ -172,7 +172,7 @@ impl Fault for Planned {
 
     fn tools(&self) -> Tools {
         Tools {
-            service: true,
+            service: matches!(self, Self::Drain | Self::Update),
             spare: u64::from(*self == Self::Readdress),
             ..Tools::default()
         }

@@ -161,7 +161,8 @@ async fn respawn(ctx: &NemesisContext, victims: &[Arc<Runner>]) -> Result<Effect
 async fn copy(ctx: &NemesisContext, victims: &[Arc<Runner>]) -> Result<Effect> {
     let mut copies = Vec::new();
     for runner in victims {
-        copies.push(runner.start_copy().await?);
+        runner.make_copy().await?;
+        copies.push(runner.start_copy()?);
     }
     let meanwhile = kill::stay(ctx).await?;
     stay(ctx).await;

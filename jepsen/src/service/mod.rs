@@ -16,6 +16,7 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 
 use crate::beat;
+use crate::job::{self, JobLedger};
 use crate::workload::AgentFiles;
 
 /// A stateless website, which needs a database.
@@ -25,6 +26,13 @@ pub const STREAM: &str = "stream";
 /// An exclusive agent that saves a counter in its checkpoint before it responds.
 pub const COUNTER: &str = "counter";
 pub const AGENTS: [&str; 3] = [SITE, STREAM, COUNTER];
+
+/// A scheduled job, and its interval.
+pub(crate) const REPORT: &str = "report";
+pub(crate) const REPORT_SECONDS: u64 = 5;
+
+/// While a file of this name is in the shared directory, the website exits, and its new processes hang before they listen.
+pub(crate) const DATABASE_HANGS: &str = "database-hangs";
 
 /// A keyed agent with slow handlers.
 pub(crate) const CHAT: &str = "chat";
@@ -73,6 +81,14 @@ pub fn spec(files: &AgentFiles, name: &str, version: &str) -> Result<AgentSpec, 
     serde_json::from_value(spec)
 }
 
+/// Creates the ledger of the scheduled job, and returns its spec.
+pub(crate) fn prepare_report(files: &AgentFiles) -> Result<AgentSpec> {
+    JobLedger::of(&files.lives, REPORT).create()?;
+    let mut spec = job::spec(files, REPORT, 0, 0);
+    spec["schedule"] = json!({"cron": format!("*/{REPORT_SECONDS} * * * * *")});
+    Ok(serde_json::from_value(spec)?)
+}
+
 /// Serves until the process is stopped or crashes.
 ///
 /// # Errors
@@ -84,8 +100,13 @@ pub fn act(lives: &Path, version: &str) -> Result<()> {
         NOTES | DRAFTS => return files::act(lives, &name),
         _ => {}
     }
+    let database_hangs = || name == SITE && lives.join(DATABASE_HANGS).exists();
+    while database_hangs() {
+        thread::sleep(Duration::from_millis(100));
+    }
     let must_crash = || {
-        name == SITE && database_outage(lives).exists()
+        database_hangs()
+            || name == SITE && database_outage(lives).exists()
             || version == BROKEN && began.elapsed() > CRASHES_AFTER
     };
     let saved = fs::read_to_string(beat::own("QUORATE_CHECKPOINT")?);

@@ -121,7 +121,7 @@ impl WorkloadClient {
     }
 
     /// The same, for reads after everything was healed.
-    fn for_last_reads(mut self) -> Self {
+    pub(super) fn for_last_reads(mut self) -> Self {
         self.last = true;
         self
     }

@@ -15,6 +15,7 @@ mod containers;
 mod deploys;
 mod files;
 mod freshness;
+mod jobs;
 mod keys;
 mod members;
 mod messages;
@@ -22,6 +23,7 @@ mod moves;
 mod once;
 mod pace;
 mod pages;
+mod plain;
 mod register;
 mod rollouts;
 mod set;
@@ -34,15 +36,18 @@ use quorate::model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::availability::promtool;
 pub use self::availability::{NAME as AVAILABILITY, Streaks};
 pub use self::bank::NAME as BANK;
 pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
 pub use self::files::{AGENTS as SQLITE_AGENTS, NAME as FILES};
+pub use self::jobs::NAME as JOBS;
 pub use self::messages::BACKLOG;
 pub use self::moves::NAME as MOVES;
 pub use self::pace::Pace;
+pub(crate) use self::plain::PlainClient;
 pub use self::rollouts::NAME as ROLLOUTS;
 use crate::canary::SearchedPath;
 use crate::checker::Verdict;
@@ -138,7 +143,8 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(files::Files::default()));
     known.push(Arc::new(bank::Bank::default()));
     known.push(Arc::new(messages::Messages::backlog()));
-    known.push(Arc::new(availability::Availability));
+    known.push(Arc::new(availability::Availability::default()));
+    known.push(Arc::new(jobs::Jobs::default()));
     known
 }
 

@@ -91,6 +91,7 @@ impl Fault for FilesFault {
 
     fn tools(&self) -> Tools {
         Tools {
+            files: true,
             volumes: *self != Self::QuotaFull,
             quota: matches!(self, Self::QuotaFull | Self::QuotaDeath),
             ..Tools::default()

@@ -2,7 +2,9 @@
 //!
 //! It deploys the agents once, and never helps the cluster afterwards. The `slow` faults add the clients of [`slow`].
 
+mod alerts;
 mod balancer;
+mod monitor;
 mod slow;
 mod streaks;
 
@@ -15,13 +17,16 @@ use futures::future::join_all;
 use quorate::model::AgentState;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
+use self::alerts::Scrape;
+pub(crate) use self::alerts::promtool;
 use self::balancer::Balancer;
 pub use self::streaks::Streaks;
 use super::attempt::Outcome;
 use super::client::{Ask, WorkloadClient, managers};
-use super::{Workload, WorkloadContext};
+use super::{PlainClient, Workload, WorkloadContext};
 use crate::checker::{self, Verdict};
 use crate::history::{History, Notes, OpKind};
 use crate::service::{self, AGENTS, BROKEN, COUNTER, SITE, SLOW_AGENTS, STREAM};
@@ -41,7 +46,10 @@ const BETWEEN_READS: Duration = Duration::from_millis(700);
 /// How long a client waits for a complete response.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub struct Availability;
+#[derive(Default)]
+pub struct Availability {
+    scrapes: Mutex<Vec<Scrape>>,
+}
 
 /// The state that all callers share.
 struct Callers {
@@ -122,7 +130,7 @@ async fn read_status(client: &mut WorkloadClient, agent: &str) -> Option<bool> {
     outcome.value?.as_bool()
 }
 
-async fn serve(ctx: &WorkloadContext) -> Result<()> {
+async fn serve(ctx: &WorkloadContext, scrapes: &Mutex<Vec<Scrape>>) -> Result<()> {
     quorate::security::install_crypto();
     let managers = Arc::new(managers(&ctx.endpoints)?);
     let api = &managers.first().context("there is no manager")?.api;
@@ -141,7 +149,18 @@ async fn serve(ctx: &WorkloadContext) -> Result<()> {
         api.deploy_agent(&service::spec(&ctx.agent_files, agent, "1")?)
             .await?;
     }
+    api.deploy_agent(&service::prepare_report(&ctx.agent_files)?)
+        .await?;
     let (callers, managers) = (&callers, &managers);
+    let scraped = PlainClient::all(&ctx.endpoints)?;
+    let monitoring = async {
+        let (all, (), ()) = tokio::join!(
+            monitor::watch_metrics(ctx, &scraped),
+            monitor::watch_health(ctx, WorkloadClient::new(ctx, NAME, managers, 0)),
+            monitor::watch_schedule(ctx, WorkloadClient::new(ctx, NAME, managers, 0)),
+        );
+        *scrapes.lock().await = all;
+    };
     let calls = CLIENTS.into_iter().enumerate().map(|(number, agent)| {
         let client = WorkloadClient::new(ctx, NAME, managers, number);
         callers.keep_calling(ctx, client, (agent, number), BETWEEN_CALLS)
@@ -161,7 +180,7 @@ async fn serve(ctx: &WorkloadContext) -> Result<()> {
     });
     tokio::select! {
         () = callers.balancer.watch(&callers.http) => {}
-        _ = futures::future::join3(join_all(calls), join_all(reads), slow) => {}
+        _ = futures::future::join4(join_all(calls), join_all(reads), slow, monitoring) => {}
     }
     Ok(())
 }
@@ -173,16 +192,22 @@ impl Workload for Availability {
     }
 
     async fn run(&self, ctx: WorkloadContext) {
-        if let Err(error) = serve(&ctx).await {
+        if let Err(error) = serve(&ctx, &self.scrapes).await {
             eprintln!("error: the workload `{NAME}` cannot be set up: {error:#}");
         }
     }
 
-    /// The clients keep calling after the last fault, so there is nothing left to read.
-    async fn final_reads(&self, _: WorkloadContext) {}
+    /// The clients keep calling after the last fault, so only the alert rules are left to evaluate.
+    async fn final_reads(&self, ctx: WorkloadContext) {
+        let scrapes = self.scrapes.lock().await;
+        if let Err(error) = monitor::record_alerts(&ctx, &scrapes).await {
+            eprintln!("error: the alert rules cannot be evaluated: {error:#}");
+        }
+    }
 
     fn check(&self, history: &History) -> Vec<Verdict> {
         let mut verdicts = checker::availability::check(history, NAME);
+        verdicts.extend(checker::alarms::check(history, NAME));
         verdicts.extend(checker::slow::check(history, NAME));
         verdicts.push(checker::enough::check(
             history,

@@ -17,7 +17,7 @@ type Series = BTreeMap<(&'static str, usize), Option<(Instant, Instant)>>;
 #[derive(Debug, Default)]
 pub struct Streaks {
     calls: Mutex<Series>,
-    /// Whether each agent was last reported as running.
+    /// Whether each agent was last reported as running, the cluster as healthy, and whether the schedule is on time.
     statuses: Mutex<BTreeMap<&'static str, bool>>,
 }
 

@@ -1,17 +1,19 @@
 //! One test: a cluster, load and faults, healing, final reads, judgement.
 
+mod prepare;
+
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::prepare::{agent_files, binary, chosen, directory, planted};
 use crate::checker::Verdict;
 use crate::cluster::{Cluster, Exit, Needs, Watch, Watched};
 use crate::history::Recorder;
@@ -79,11 +81,16 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         "these faults need `--workload availability`"
     );
     let files = workloads.iter().any(|one| one.name() == workload::FILES);
+    ensure!(files || !plan.tools.files, "these faults need `--workload files`");
     ensure!(
-        files || !(plan.tools.volumes || plan.tools.quota),
-        "these faults need `--workload files`"
+        !(files && plan.tools.calendar),
+        "`files` compares the dates of saves with the real time, so it cannot run under `week` faults"
     );
-    let binary = binary(options.binary.as_deref())?;
+    if service {
+        workload::promtool()?;
+    }
+    let shiftable = machine.static_binary.as_deref().filter(|_| plan.tools.calendar);
+    let binary = binary(shiftable.or(options.binary.as_deref()))?;
     let dir = directory(options, seed)?;
     eprintln!(
         "run {} (seed {seed}): {} under {} {}",
@@ -126,6 +133,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::BANK,
         workload::BACKLOG,
         workload::FILES,
+        workload::JOBS,
     ]
     .into_iter()
     .any(runs);
@@ -146,6 +154,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         volumes: plan.tools.volumes,
         disks: plan.tools.disks,
         clocks: plan.tools.clocks,
+        calendar: plan.tools.calendar,
         environment: options.planted.iter().map(|name| planted(name)).collect(),
         settings,
         network: machine.network,
@@ -170,7 +179,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         engine.end().await?;
     }
     for runner in &test.cluster.runners {
-        if service || files {
+        if service || files || needs.volumes {
             runner.kill_with_agents().await?;
         }
         runner.kill().await?;
@@ -180,73 +189,6 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
     }
     test.cluster.clean_up(outcome.passed);
     Ok(outcome)
-}
-
-/// How a binary that was built with planted bugs is told which one to have.
-fn planted(name: &str) -> (String, String) {
-    ("QUORATE_PLANTED".to_owned(), name.to_owned())
-}
-
-fn chosen(names: &[String]) -> Result<Vec<Arc<dyn Workload>>> {
-    let known = workload::known();
-    if names.iter().any(|name| name == "all") {
-        let all = workload::all();
-        let wanted =
-            |name: &str| all.iter().any(|one| one.name() == name) || names.iter().any(|one| one == name);
-        return Ok(known.into_iter().filter(|one| wanted(one.name())).collect());
-    }
-    names
-        .iter()
-        .map(|name| {
-            let found = known.iter().find(|workload| workload.name() == name);
-            found
-                .cloned()
-                .with_context(|| format!("there is no workload `{name}`; `jepsen list` has them"))
-        })
-        .collect()
-}
-
-/// The binary that is tested: the one asked for, or the one beside this program.
-fn binary(asked: Option<&Path>) -> Result<PathBuf> {
-    let path = match asked {
-        Some(path) => path.to_owned(),
-        None => std::env::current_exe()
-            .context("this program's own path is not known")?
-            .with_file_name("quorate"),
-    };
-    ensure!(
-        path.is_file(),
-        "{} is not there: build it with `cargo build --release`, or name another by --binary",
-        path.display()
-    );
-    path.canonicalize().context("the binary's path has no end")
-}
-
-fn directory(options: &RunOptions, seed: u64) -> Result<PathBuf> {
-    let name = format!(
-        "{}-{}-{:08x}",
-        judge::stamp(std::time::SystemTime::now()),
-        options.nemesis.join("+"),
-        seed >> 32
-    );
-    let dir = options.store.join(name);
-    if dir.exists() {
-        bail!("{} is there already", dir.display());
-    }
-    fs::create_dir_all(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
-    dir.canonicalize().context("the run's directory has no end")
-}
-
-/// Agents run this very program.
-fn agent_files(dir: &Path) -> Result<AgentFiles> {
-    let lives = dir.join("lives");
-    let made = fs::create_dir(&lives).and_then(|()| {
-        // Each agent may have a user of its own.
-        fs::set_permissions(&lives, fs::Permissions::from_mode(0o1777))
-    });
-    made.context("a directory for the lives of agents can't be made")?;
-    let program = std::env::current_exe().context("this program's own path is not known")?;
-    Ok(AgentFiles { program, lives })
 }
 
 struct Test<'a> {
