@@ -69,6 +69,30 @@ mod time {
 }
 
 #[test]
+#[ignore = "make test-system: needs root"]
+fn machines_get_new_addresses() {
+    run("test_networks.Addresses");
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn a_cloned_machine_acts_only_on_itself() {
+    run("test_networks.Clones");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, iptables"]
+fn machines_work_with_ipv6_and_behind_nat() {
+    run("test_networks.Networks");
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn setup_adapts_to_the_name_ports_engine_and_priority_of_a_machine() {
+    run("test_networks.Machines");
+}
+
+#[test]
 fn bad_input_to_setup_and_join_changes_nothing() {
     run("test_commands.Commands.test_bad_input_changes_nothing");
 }

@@ -36,12 +36,20 @@ class Machine:
         self.env = {key: value for key, value in os.environ.items() if not key.startswith(("QUORATE_", "XDG_"))}
         self.env["HOME"] = str(self.dir / "home")
         self.process = None
+        self.wrapper = []
         self.docker = ["--no-docker"]
 
     def run(self, *args, code=0, stdin=""):
         """Returns the standard output of a command, or its error output if it is expected to fail."""
         done = subprocess.run(
-            [PROGRAM, *args], env=self.env, cwd=self.dir, input=stdin, capture_output=True, text=True, timeout=300, check=False
+            [*self.wrapper, PROGRAM, *args],
+            env=self.env,
+            cwd=self.dir,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=300,
+            check=False,
         )
         assert done.returncode == code, f"{args[0]} exited with {done.returncode}: {done.stdout}{done.stderr}"
         return done.stderr if code else done.stdout
@@ -51,11 +59,16 @@ class Machine:
 
     def command(self, *args):
         """The arguments of `setup` or `join` on this machine. The last argument of `join` is its token."""
+        options = self.options(args)
         if args[0] == "join":
             token = self.dir.parent / f"{self.name}.token"
             token.write_text(args[-1] + "\r\n")
             args = (*args[:-1], "--token-file", str(token))
-        line = [*args, "--name", self.name, "--foreground", "--prefix", str(self.dir), *self.docker, "--timeout", "60s"]
+        return [*args, "--foreground", "--prefix", str(self.dir), *self.docker, "--timeout", "60s", *options]
+
+    def options(self, args):
+        """The options that keep this machine apart from the others on this host."""
+        line = ["--name", self.name]
         if args[0] == "setup":
             line += ["--set", "gateway.listen=127.0.0.1:0"]
         if args[0] == "setup" or "--manager" in args:
@@ -64,7 +77,7 @@ class Machine:
 
     def spawn(self, *args):
         with open(self.dir / "log", "w") as log, open(self.dir / "out", "w") as out:
-            line = [PROGRAM, *self.command(*args), "-o", "json"]
+            line = [*self.wrapper, PROGRAM, *self.command(*args), "-o", "json"]
             self.process = subprocess.Popen(line, env=self.env, stdin=subprocess.DEVNULL, stdout=out, stderr=log)
 
     def log(self):

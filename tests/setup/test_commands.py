@@ -117,6 +117,8 @@ class Commands(MachinesTest):
         self.assertEqual(engine["state"], "connected")
         self.assertRegex(joined["runner"], "^m1-")
         self.assertEqual(engine["name"], joined["runner"])
+        self.assertEqual(joined["machine"], joined["runner"])
+        until("it is a machine of its own", lambda: m1.json("container", "get", joined["runner"])["machine"] == joined["machine"])
         self.assertIn(f"`{joined['runner']}`, because `m1` was taken", twin.log())
 
     def test_join_fails_if_the_managers_cannot_use_its_engine(self):
