@@ -135,6 +135,10 @@ impl PeerQueries for Local {
         *self.runner_architecture.borrow()
     }
 
+    fn has_settings_problem(&self) -> bool {
+        self.settings.load().problem.is_some()
+    }
+
     fn adoption_problem(&self) -> Option<String> {
         self.adoption_problem.borrow().clone()
     }

@@ -199,6 +199,7 @@ impl Base {
             blobs: self.blobs.clone(),
             hub: self.hub.clone(),
             cache: cache.map(Cache::reader),
+            health_grace: self.config.api.health_grace,
         };
         let limits = limits(&self.config.api, self.bounds.api);
         let end = self.shutdown.child_token();

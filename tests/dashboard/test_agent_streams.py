@@ -106,7 +106,7 @@ class AgentStreams(DashboardTest):
         expect(lines(page)).to_have_text(["replica 1", "before"])
         self.expect_connection_errors()
         self.expect_status(503)
-        self.addCleanup(until, "the cluster is healthy", lambda: self.client.api("GET", "cluster/health")["healthy"])
+        self.addCleanup(until, "the cluster is healthy", lambda: self.client.api("GET", "cluster/health?checks=basic")["healthy"])
         self.addCleanup(self.cluster.start, "manager-3")
         self.cluster.kill("manager-3")
         self.print("steady", "after\n")

@@ -15,10 +15,12 @@ MOUNTS = "mount -t tmpfs tmpfs /dev/shm && mount -t tmpfs -o ro tmpfs /sys/fs/cg
 class Machine:
     """As in a Docker container, the runner is root without `CAP_SYS_PTRACE`."""
 
-    def __init__(self, cluster: Cluster, name: str, separation: str, has_watches: bool, agent: str) -> None:
+    def __init__(
+        self, cluster: Cluster, name: str, separation: str, has_watches: bool, agent: str, parent: Path | None = None
+    ) -> None:
         self.name = name
         self.log = cluster.home / f"{name}.log"
-        self._disk = cluster.home / name
+        self._disk = (parent or cluster.home) / name
         line = ["setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--ipc", "--mount-proc", "--kill-child"]
         setup = MOUNTS
         if not has_watches:

@@ -52,7 +52,7 @@ mod released;
 mod request;
 mod streams;
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
@@ -120,6 +120,8 @@ pub struct Deps {
     pub hub: Arc<Hub>,
     /// Redis, if there is one.
     pub cache: Option<Reader>,
+    /// The setting `api.health_grace`.
+    pub health_grace: Duration,
 }
 
 impl fmt::Debug for Deps {
@@ -158,6 +160,7 @@ struct Shared {
     peer_queries: Arc<dyn PeerQueries>,
     roll_call: Arc<MemberStatusPoller>,
     scanner: cluster::queries::Scanner,
+    monitor: Arc<cluster::monitor::Monitor>,
     streams: Arc<Streams>,
     blobs: Arc<Blobs>,
     downloads: Arc<crate::saves::Downloads>,
@@ -195,6 +198,7 @@ impl App {
         hub::traffic::answer_peers(&deps.peers, &deps.hub);
         Self(Arc::new(Shared {
             activity: cluster::activity::ActivityRecorder::start(&deps, stopping.clone()),
+            monitor: cluster::monitor::Monitor::start(&deps, stopping.clone()),
             gateway: gateway.answer_peers(&deps.peers),
             roll_call: MemberStatusPoller::start(deps.clone()),
             downloads: Arc::default(),
@@ -320,6 +324,10 @@ impl App {
 
     fn scanner(&self) -> &cluster::queries::Scanner {
         &self.0.scanner
+    }
+
+    fn monitor(&self) -> &Arc<cluster::monitor::Monitor> {
+        &self.0.monitor
     }
 
     fn streams(&self) -> &Streams {

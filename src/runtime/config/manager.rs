@@ -66,6 +66,9 @@ pub struct ApiConfig {
     /// From the first byte of a request to the last of its answer, streams aside.
     #[serde(with = "duration")]
     pub request_timeout: Duration,
+    /// How long a service, a schedule or a pool may have a problem before the cluster is unhealthy.
+    #[serde(with = "duration")]
+    pub health_grace: Duration,
 }
 
 /// `[peers]` and `[sessions]`: where managers and runners connect.
@@ -302,6 +305,7 @@ impl Default for ManagerConfig {
                 max_connections: 8192,
                 max_rate: 100_000,
                 request_timeout: Duration::from_secs(10),
+                health_grace: Duration::from_secs(30),
             },
             gateway: GatewayConfig::default(),
             acme: AcmeConfig::default(),

@@ -9,6 +9,8 @@
 //! All managers in a test process share one set of metrics.
 
 #[doc(hidden)]
+pub mod health;
+#[doc(hidden)]
 pub mod latency;
 mod repeats;
 
@@ -51,6 +53,7 @@ macro_rules! names {
             let containers = [CONTAINER_CPU, CONTAINER_MEMORY, CONTAINERS_UNSHOWN];
             let mut all = RECORDED.to_vec();
             all.extend(containers.map(|(name, description)| (name, "gauge", description)));
+            all.extend(health::ALL.map(|(name, description)| (name, "gauge", description)));
             all.extend([CPU, RESIDENT, VIRTUAL, OPEN_FDS, MAX_FDS, THREADS, START]);
             all
         }

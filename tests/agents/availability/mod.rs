@@ -1,6 +1,7 @@
 //! What callers of the gateway see while managers stop, the quorum is lost, and programs fail.
 
 mod draining;
+mod health;
 mod machines;
 mod managers;
 mod replicas;

@@ -17,7 +17,6 @@ from harness import HERE, Failure, capture, progress, require, until
 COMMANDS: dict[str, list[tuple[str, str]]] = {
     "0d13ebb": [
         ("cluster status", "127.0.0.1"),
-        ("cluster health", ""),
         ("cluster managers", "127.0.0.1"),
         ("cluster topology", "featured"),
         ("cluster breaker", ""),
@@ -146,6 +145,17 @@ def check_command(cluster: Cluster, binary: Path, line: str, expected: str) -> N
     require(expected in output, f"`quorate {line}` did not print {expected!r}:\n{output}")
 
 
+def check_health(cluster: Cluster, binary: Path) -> None:
+    """The release reads the new checks, which fail because some services fit in no container. The earlier checks pass."""
+    until("health reports the waiting services", lambda: not cluster.get("cluster/health")["healthy"])
+    require(cluster.get("cluster/health?checks=basic")["healthy"], "the basic health checks fail")
+    try:
+        outcome = cluster.cli(binary, "cluster", "health")
+    except Failure as failure:
+        outcome = str(failure)
+    require("exited with code 1" in outcome and "not healthy" in outcome, f"`quorate cluster health` did not fail: {outcome}")
+
+
 def check_every_agent(cluster: Cluster, binary: Path) -> None:
     """The release lists every agent, and shows each one."""
     names = sorted(agent["name"] for agent in cluster.items("agents"))
@@ -189,7 +199,7 @@ def check_release(cluster: Cluster, release: str, binary: Path) -> list[str]:
     for line, expected in commands:
         with collected():
             check_command(cluster, binary, line.format(release=release), expected.format(release=release))
-    for check in (check_every_agent, check_lifecycle):
+    for check in (check_health, check_every_agent, check_lifecycle):
         with collected():
             check(cluster, binary)
     package = builds.source(release) / "python" / "src"

@@ -33,7 +33,20 @@ const OWN_VIEW = ["agent", "container", "engine", "pool"];
 const FOLDED_ROWS = 6;
 
 /** Health checks that the summary and the managers' status already cover. */
-const COVERED_CHECKS = new Set(["quorum", "managers", "engines", "containers", "breaker", "saves", "https", "backups"]);
+const COVERED_CHECKS = new Set([
+  "services",
+  "schedules",
+  "pools",
+  "disks",
+  "quorum",
+  "managers",
+  "engines",
+  "containers",
+  "breaker",
+  "saves",
+  "https",
+  "backups",
+]);
 
 /** Health checks whose warnings are listed too. */
 const SHOWN_WARNINGS = new Set(["telemetry"]);

@@ -58,6 +58,10 @@ impl<'a> Reasons<'a> {
                 .or_else(|| way_out(agent, telling)),
         };
         let mut reason = telling.as_reason_of(agent.replicas.len());
+        let skipped = agent.runs.as_ref().map_or(0, |runs| runs.skipped);
+        if skipped > 0 && !agent.is_between_runs() {
+            reason += &format!("; later runs skipped: {skipped}");
+        }
         if let Some(next) = next {
             reason += &format!("; {next}");
         }

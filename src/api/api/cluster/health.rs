@@ -1,9 +1,10 @@
-//! The checks of `cluster health`. Each line that is not well says what is wrong, and what to do.
+//! The checks of `cluster health`. Each failed check names the problem and its remedy. `monitor` has those of agents.
 
 use std::time::{Duration, SystemTime};
 
+use super::monitor::Report;
 use crate::{
-    api_types::{Check, Health, ManagerView},
+    api_types::{Check, CheckSet, Health, ManagerView},
     consensus::Status,
     model::{BlobOwner, ContainerState, EngineState, Timestamp},
     state::{LimitUsage, State},
@@ -13,7 +14,7 @@ use crate::{
 const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The most problems of one check that get a line of their own.
-const MAX_LISTED: usize = 20;
+pub(super) const MAX_LISTED: usize = 20;
 
 /// What to do where there is no quorum.
 const NO_QUORUM: &str =
@@ -62,6 +63,18 @@ pub(in crate::api) fn health_of(
     Health { healthy, checks }
 }
 
+/// Adds the monitor's checks, and keeps those of `set`. The agents come first, and then the possible causes.
+pub(in crate::api) fn complete(mut health: Health, report: &Report, set: CheckSet) -> Health {
+    health.checks.extend_from_slice(&report.checks);
+    if set == CheckSet::All {
+        health
+            .checks
+            .sort_by_key(|check| !matches!(check.name.as_str(), "services" | "schedules" | "saves"));
+    }
+    health.select(set);
+    health
+}
+
 fn check(name: &str, healthy: bool, detail: String) -> Check {
     Check {
         name: name.to_owned(),
@@ -71,8 +84,8 @@ fn check(name: &str, healthy: bool, detail: String) -> Check {
     }
 }
 
-/// A line for each thing that is wrong. Where nothing is, the line that says so, if there is one.
-fn lines(name: &str, wrong: impl Iterator<Item = String>, well: Option<String>) -> Vec<Check> {
+/// A failed check for each problem. If there is none, a passed check with the detail `well`, if that is given.
+pub(super) fn lines(name: &str, wrong: impl Iterator<Item = String>, well: Option<String>) -> Vec<Check> {
     let mut checks: Vec<_> = wrong.map(|detail| check(name, false, detail)).collect();
     if checks.is_empty() {
         checks.extend(well.map(|detail| check(name, true, detail)));

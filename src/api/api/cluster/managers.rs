@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     gateway::gateway_checks,
-    health::{health_of, limits_checks},
+    health::{complete, health_of, limits_checks},
     settings::settings_checks,
 };
 use crate::{
@@ -20,8 +20,8 @@ use crate::{
         request::{cached, context, freshness::only_local, headers::QUORATE_SOURCE},
     },
     api_types::{
-        BackupStatus, BlobUsage, CacheView, Changed, ClusterStatus, Finalized, Health, List, ManagerView,
-        MassSilenceView, TransferRequest,
+        BackupStatus, BlobUsage, CacheView, Changed, CheckSet, ClusterStatus, Finalized, Health, List,
+        ManagerView, MassSilenceView, TransferRequest,
     },
     blobs::RemovalCheck,
     cache::Reader,
@@ -107,16 +107,25 @@ fn cache_view(reader: &Reader) -> CacheView {
 
 /// Run the cluster health checks
 ///
-/// Always returns 200; `healthy` holds the overall result.
+/// Always returns 200; `healthy` holds the overall result. One service without its replicas makes it false, so a load balancer
+/// should use `/readyz`.
 #[utoipa::path(get, path = "/api/v1/cluster/health", tag = "cluster",
     operation_id = "cluster.health",
-    params(Local),
+    params(
+        ("checks" = Option<String>, Query, pattern = "^(all|basic|managers)$",
+            description = "`all` (the default); `basic`, without services, schedules, pools and the disks of containers; or \
+                `managers`, which no agent or worker can fail"),
+        Local,
+    ),
     responses((status = 200, body = Health)))]
 pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
-    let params = call.params(&["consistency"])?;
+    let params = call.params(&["consistency", "checks"])?;
     only_local(&params)?;
-    let miss = match cached::health(&app, &params).await? {
+    let set = params
+        .parse("checks", "`all`, `basic` or `managers`")?
+        .unwrap_or(CheckSet::All);
+    let miss = match cached::health(&app, &params, set).await? {
         Ok(answer) => return Ok(answer),
         Err(miss) => miss,
     };
@@ -136,14 +145,25 @@ pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> 
     let quota = app.blobs().quota();
     let answered = managers.iter().filter(|one| one.answered).map(|one| one.id);
     let gateway = gateway_checks(&app, &state, answered.collect()).await;
+    let monitor = app.monitor().clone();
+    let report = match set {
+        CheckSet::All => app.scanner().run(move || monitor.refresh()).await?,
+        CheckSet::Basic | CheckSet::Managers => monitor.latest(),
+    };
     // While a blob is lost, this scans all messages.
     let health = run_blocking(move || {
         let mut health = health_of(&state, &status, &managers, quorum, Some(ca_ends_at));
         health.checks.extend(gateway);
         health.checks.extend(limits_checks(&state, quota));
         health.checks.extend(settings_checks(&state, &settings));
-        health.healthy = health.checks.iter().all(|check| check.healthy);
-        health
+        debug_assert!(
+            health
+                .checks
+                .iter()
+                .all(|check| CheckSet::of(&check.name).is_some()),
+            "a check is not listed in `CheckSet::CHECKS`: {health:?}"
+        );
+        complete(health, &report, set)
     })
     .await;
     let health = health.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;

@@ -8,6 +8,7 @@ pub(super) mod gateway;
 pub(super) mod health;
 pub(super) mod managers;
 pub(super) mod member_status;
+pub(super) mod monitor;
 pub(super) mod ops;
 pub(super) mod peer_queries;
 pub(super) mod queries;

@@ -10,7 +10,10 @@ use axum::{
 };
 use tokio::time::Instant;
 
-use crate::api::{App, Routes};
+use crate::{
+    api::{App, Routes},
+    security::Action,
+};
 
 /// How long a confirmed read may take before this manager calls itself not ready.
 const READY_WITHIN: Duration = Duration::from_secs(1);
@@ -71,11 +74,26 @@ pub(super) async fn readyz(State(app): State<App>, _: Request) -> Response {
 }
 
 /// Get metrics in the Prometheus text format
+///
+/// Needs no token. The label `agent` has an agent's name if the request has a token for the whole cluster, and otherwise its id.
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]
-pub(in crate::api) async fn metrics(State(app): State<App>, _: Request) -> Response {
-    text(StatusCode::OK, "text/plain; version=0.0.4", app.render_metrics())
+pub(in crate::api) async fn metrics(State(app): State<App>, request: Request) -> Response {
+    // An expired token must not silence the alerts, so it counts as none.
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
+    let sees_names = has_token && app.admit(request, Action::Read).await.is_ok();
+    let report = app.monitor().latest();
+    let health = if sees_names {
+        &report.metrics
+    } else {
+        &report.anonymous_metrics
+    };
+    text(
+        StatusCode::OK,
+        "text/plain; version=0.0.4",
+        app.render_metrics() + health.as_str(),
+    )
 }
 
 /// Get this OpenAPI document

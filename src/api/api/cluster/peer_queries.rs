@@ -31,6 +31,11 @@ pub trait PeerQueries: Send + Sync {
     fn runner_architecture(&self) -> Option<&'static str> {
         None
     }
+    /// Whether this manager cannot use some of the cluster's settings.
+    #[doc(hidden)]
+    fn has_settings_problem(&self) -> bool {
+        false
+    }
     /// Why this manager cannot adopt containers although its settings enable that.
     fn adoption_problem(&self) -> Option<String> {
         None

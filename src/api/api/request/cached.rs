@@ -13,8 +13,8 @@ use super::{
     resource::{self, Named},
 };
 use crate::{
-    api::{App, access::auth::Caller},
-    api_types::{AgentView, ContainerView, EngineView, Health, List},
+    api::{App, access::auth::Caller, cluster::health::complete},
+    api_types::{AgentView, CheckSet, ContainerView, EngineView, Health, List},
     cache::{self, Miss, Reader},
     http::{
         Problem,
@@ -166,6 +166,7 @@ pub(in crate::api) async fn get<R: Cached>(app: &App, request: Request) -> Resul
 pub(in crate::api) async fn health(
     app: &App,
     params: &Params,
+    set: CheckSet,
 ) -> Result<Result<Response, Option<Miss>>, Problem> {
     let asked = match asked(app, params)? {
         Ok(asked) => asked,
@@ -176,6 +177,7 @@ pub(in crate::api) async fn health(
     let cluster = state.cluster_id().unwrap_or_default();
     let answer = asked.reader.health(cluster).await.and_then(|found| {
         let health: Health = only(&found.items)?;
+        let health = complete(health, &app.monitor().latest(), set);
         Ok(View::cached(state.clone(), found.revision).json(&health))
     });
     Ok(answer.map_err(Some))

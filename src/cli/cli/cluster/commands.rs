@@ -23,7 +23,7 @@ use crate::{
         migrations::drain,
         output::{Output, Row, age, destination::Destination, or_dash},
     },
-    client::types::{BreakerView, CacheView, Check, ClusterStatus, Finalized},
+    client::types::{BreakerView, CacheView, Check, CheckSet, ClusterStatus, Finalized},
     model::{ManagerId, Revision, error_chain},
     security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
     terminal::units::lifetime,
@@ -35,7 +35,11 @@ pub enum ClusterCommand {
     /// Show the cluster status as one manager sees it; works without a quorum
     Status,
     /// Run the cluster health checks; exits with 1 if any check fails
-    Health,
+    Health {
+        /// Which checks count: `all`; `basic`, without services, schedules, pools and workers' disks; or only those of the `managers`
+        #[arg(long, value_name = "SET", default_value = "all")]
+        checks: CheckSet,
+    },
     /// List managers, the servers of the control plane
     #[command(visible_alias = "members")]
     Managers(Listing),
@@ -225,8 +229,10 @@ pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Resu
     let (client, output) = (&context.client, &context.output);
     match verb {
         ClusterCommand::Status => status(&client.cluster_status().await?, output),
-        ClusterCommand::Health => {
-            let health = client.cluster_health().await?;
+        ClusterCommand::Health { checks } => {
+            // An older manager would reject the parameter `checks`.
+            let mut health = client.cluster_health().await?;
+            health.select(checks);
             output.rows(&health.checks, &health)?;
             if health.healthy {
                 return Ok(());

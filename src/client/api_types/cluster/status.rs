@@ -227,6 +227,76 @@ pub struct Health {
     pub checks: Vec<Check>,
 }
 
+impl Health {
+    /// Keeps only a set of checks, and computes the overall result from those.
+    #[doc(hidden)]
+    pub fn select(&mut self, set: CheckSet) {
+        self.checks
+            .retain(|check| CheckSet::of(&check.name).unwrap_or(CheckSet::All) <= set);
+        self.healthy = self.checks.iter().all(|check| check.healthy);
+    }
+}
+
+/// A set of health checks. Each set includes the ones before it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CheckSet {
+    /// The checks that no agent or worker can fail.
+    Managers,
+    /// The checks of version 0.3.
+    Basic,
+    All,
+}
+
+impl CheckSet {
+    /// Every check, with the smallest set that has it. Each needs a rule in `config/prometheus/alerts.yml`.
+    pub const CHECKS: &'static [(&'static str, Self)] = &[
+        ("services", Self::All),
+        ("schedules", Self::All),
+        ("pools", Self::All),
+        ("disks", Self::All),
+        ("saves", Self::Basic),
+        ("blobs", Self::Basic),
+        ("backups", Self::Basic),
+        ("engines", Self::Basic),
+        ("containers", Self::Basic),
+        ("breaker", Self::Basic),
+        ("https", Self::Basic),
+        ("limits", Self::Basic),
+        ("telemetry", Self::Basic),
+        ("quorum", Self::Managers),
+        ("bootstrap", Self::Managers),
+        ("managers", Self::Managers),
+        ("room", Self::Managers),
+        ("clocks", Self::Managers),
+        ("certificates", Self::Managers),
+        ("adoption", Self::Managers),
+        ("gateway", Self::Managers),
+        ("settings", Self::Managers),
+    ];
+
+    /// The smallest set that has a check; `None` for a check of a newer manager.
+    pub fn of(check: &str) -> Option<Self> {
+        Self::CHECKS
+            .iter()
+            .find(|(name, _)| *name == check)
+            .map(|(_, set)| *set)
+    }
+}
+
+impl std::str::FromStr for CheckSet {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "managers" => Ok(Self::Managers),
+            "basic" => Ok(Self::Basic),
+            "all" => Ok(Self::All),
+            _ => Err("expected `all`, `basic` or `managers`"),
+        }
+    }
+}
+
 /// The result of one health check.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Check {

@@ -129,6 +129,12 @@ pub enum AttentionType {
     AgentCrashLoop,
     /// A replica failed and will not be restarted.
     AgentFailed,
+    /// A service has lacked a replica for `api.health_grace`.
+    ReplicasMissing,
+    /// The last run of a scheduled job failed, or its outcome is unknown.
+    ScheduleFailing,
+    /// The runs of a scheduled job are skipped or replaced, or cannot start.
+    ScheduleMissingRuns,
     /// A rollout failed, and is paused or being reverted.
     RolloutFailed,
     /// A mailbox has reached 90 % of one of its limits.
@@ -157,6 +163,8 @@ pub enum AttentionType {
     ContainerSuspect,
     /// The engine's health check for a container fails.
     ContainerUnhealthy,
+    /// The disk of a container's runner is full.
+    ContainerDiskFull,
     /// A drain cannot move a replica, or has missed its deadline.
     DrainStuck,
     /// A container has unsaved state directories that their replicas no longer use.

@@ -53,10 +53,11 @@ pub(super) async fn summary(State(app): State<App>, request: Request) -> Result<
     let view = app.view(&params).await?;
     let quota = app.blobs().quota();
     let scope = view.scope.clone();
+    let report = app.monitor().latest();
     let response = app.scanner().respond(view, move |state, digests| {
         let attention = match scope.is_cluster() {
-            true => attention(state, digests, output, per_problem, quota),
-            false => attention_in(state, &scope, digests, output, per_problem),
+            true => attention(state, digests, &report.problems, output, per_problem, quota),
+            false => attention_in(state, &scope, digests, &report.problems, output, per_problem),
         };
         summarize(state, &scope, digests, attention)
     });

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{attention::attention, digests::Digests, reasons::Output};
 use crate::{
+    api::cluster::monitor::Problems,
     api_types::{AgentView, AttentionType, Severity},
     command::{
         AgentCommand, AgentEdit, ClusterCommand, Command, HubCommand, HubOp, PoolCommand, PoolStep,
@@ -79,6 +80,7 @@ fn many_problems_of_one_type_hide_no_other_type() {
     let found = attention(
         &fixture.state,
         &digests_of(&fixture.state),
+        &Problems::default(),
         Output::Hidden,
         2,
         u64::MAX,
@@ -113,6 +115,7 @@ fn assert_only_problem(fixture: &StateFixture, problem: AttentionType, name: &st
     let found = attention(
         &fixture.state,
         &digests_of(&fixture.state),
+        &Problems::default(),
         Output::Visible,
         2,
         u64::MAX,
@@ -141,6 +144,7 @@ fn a_crash_loop_is_a_problem_until_the_agent_is_stopped() {
     let found = attention(
         &fixture.state,
         &digests_of(&fixture.state),
+        &Problems::default(),
         Output::Visible,
         2,
         u64::MAX,
@@ -258,6 +262,13 @@ fn with_full_hub() -> State {
 #[test]
 fn a_full_hub_is_a_problem() {
     let state = with_full_hub();
-    let found = attention(&state, &digests_of(&state), Output::Hidden, 2, u64::MAX);
+    let found = attention(
+        &state,
+        &digests_of(&state),
+        &Problems::default(),
+        Output::Hidden,
+        2,
+        u64::MAX,
+    );
     assert_eq!(found.problems.get("hub_full"), Some(&1), "{found:?}");
 }

@@ -3,6 +3,8 @@
 //! Every problem is counted, but only a few of each type are described. Thousands of lost containers therefore neither enlarge
 //! the response nor hide a problem of another type.
 
+mod mailboxes;
+
 use std::{
     collections::BTreeMap,
     fmt::Display,
@@ -13,15 +15,17 @@ use super::{
     digests::Digests,
     ranking::json_name,
     reasons::{Explainer, Output},
-    tables::mailboxes::is_full,
 };
 use crate::{
-    api::cluster::{backup, health::describe_unsaved},
+    api::cluster::{
+        backup,
+        health::describe_unsaved,
+        monitor::{Problems, describe_full_disk},
+    },
     api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
     model::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
         POOL_LABEL, RolloutState, Scope, Timestamp,
-        hub::{Address, MailboxId},
     },
     state::{Limit, LimitUsage, State},
 };
@@ -33,11 +37,13 @@ const RECENT: Duration = Duration::from_secs(3600);
 pub(super) fn attention(
     state: &State,
     digests: &Digests,
+    monitored: &Problems,
     output: Output,
     per_problem: usize,
     quota: u64,
 ) -> Attention {
     let mut found = Findings {
+        monitored,
         per_problem,
         by_type: BTreeMap::new(),
     };
@@ -58,10 +64,12 @@ pub(super) fn attention_in(
     state: &State,
     scope: &Scope,
     digests: &Digests,
+    monitored: &Problems,
     output: Output,
     per_problem: usize,
 ) -> Attention {
     let mut found = Findings {
+        monitored,
         per_problem,
         by_type: BTreeMap::new(),
     };
@@ -77,9 +85,13 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
         Type::BreakerOpen => (Critical, Breaker),
         Type::DataLost | Type::HubFull | Type::CertificateFailed => (Critical, Cluster),
         Type::ContainerLost | Type::ContainerCloned => (Critical, Container),
-        Type::StateNotSaved | Type::AgentCrashLoop | Type::AgentFailed | Type::RolloutFailed => {
-            (Critical, Agent)
-        }
+        Type::StateNotSaved
+        | Type::AgentCrashLoop
+        | Type::AgentFailed
+        | Type::ReplicasMissing
+        | Type::ScheduleFailing
+        | Type::ScheduleMissingRuns
+        | Type::RolloutFailed => (Critical, Agent),
         Type::MailboxFull => (Critical, Mailbox),
         Type::EmergencyStop
         | Type::BackupFailing
@@ -92,9 +104,11 @@ fn classify(problem: Type) -> (Severity, ObjectKind) {
         | Type::AgentRestarted
         | Type::RolloutStalled
         | Type::AgentNearLimit => (Warning, Agent),
-        Type::ContainerSuspect | Type::ContainerUnhealthy | Type::DrainStuck | Type::StateSetAside => {
-            (Warning, Container)
-        }
+        Type::ContainerSuspect
+        | Type::ContainerUnhealthy
+        | Type::ContainerDiskFull
+        | Type::DrainStuck
+        | Type::StateSetAside => (Warning, Container),
         Type::DeadLetters | Type::MailboxNearLimit => (Warning, Mailbox),
         Type::RolloutReverted => (Info, Agent),
         Type::AwaitingApproval | Type::AwaitingRunner => (Info, Container),
@@ -130,13 +144,14 @@ impl Detail {
     }
 }
 
-struct Findings {
+struct Findings<'a> {
+    monitored: &'a Problems,
     per_problem: usize,
     /// The number of problems of each type, and the descriptions of the first ones.
     by_type: BTreeMap<Type, (usize, Vec<Detail>)>,
 }
 
-impl Findings {
+impl Findings<'_> {
     /// Counts a problem. `describe` is called only if it will be listed.
     fn add(&mut self, problem: Type, describe: impl FnOnce() -> Detail) {
         let (count, listed) = self.by_type.entry(problem).or_default();
@@ -245,6 +260,11 @@ impl Findings {
                 Detail::of(name, reason)
             });
         }
+        if let Some(reason) = describe_full_disk(container) {
+            self.add(Type::ContainerDiskFull, || {
+                Detail::of(name, format!("it {reason}"))
+            });
+        }
         if let Some(evidence) = &container.cloned {
             self.add(Type::ContainerCloned, || Detail::of(name, evidence));
         }
@@ -311,10 +331,29 @@ impl Findings {
             .agents_in(state, scope)
             .filter(|one| one.agent.desired == Desired::Running)
         {
-            let problem = match digest.state {
-                AgentState::CrashLoop => Type::AgentCrashLoop,
-                AgentState::Failed => Type::AgentFailed,
-                AgentState::Unschedulable => Type::AgentUnschedulable,
+            let outage = self.monitored.services.get(&digest.agent.id).copied();
+            let schedule = self.monitored.schedules.get(&digest.agent.id).copied();
+            // An agent is listed once, with its most specific problem.
+            let problem = match (digest.state, outage, schedule) {
+                (AgentState::CrashLoop, ..) => Type::AgentCrashLoop,
+                (AgentState::Failed, ..) => Type::AgentFailed,
+                (AgentState::Unschedulable, ..) => Type::AgentUnschedulable,
+                (_, Some(outage), _) => {
+                    self.add(Type::ReplicasMissing, || {
+                        let reason = format!("it {}: {}", outage.describe(), explainer.agent(digest));
+                        Detail::of(&digest.name, reason)
+                    });
+                    continue;
+                }
+                (_, _, Some(schedule)) => {
+                    let problem = schedule
+                        .miss
+                        .map_or(Type::ScheduleFailing, |_| Type::ScheduleMissingRuns);
+                    self.add(problem, || {
+                        Detail::of(&digest.name, format!("it {}", schedule.describe(&digest.agent)))
+                    });
+                    continue;
+                }
                 _ if digest.restarts > 0 && now.since(digest.restarted_at) < RECENT => {
                     self.add(Type::AgentRestarted, || {
                         let (name, restarts) = (&digest.name, quantity(digest.restarts.into(), "restart"));
@@ -381,56 +420,6 @@ impl Findings {
             self.add(problem, || Detail {
                 name: usage.name(state),
                 ..Detail::unnamed(usage.describe(state))
-            });
-        }
-    }
-
-    fn check_mailboxes(&mut self, state: &State, scope: &Scope) {
-        let totals = state.hub_totals();
-        if totals.waiting.messages + totals.dead.messages == 0 {
-            return;
-        }
-        for (id, mailbox) in state.mailboxes_in(scope, MailboxId::FIRST) {
-            let (used, policy) = (mailbox.usage() + state.dead_letters_of(id), mailbox.policy);
-            if is_full(used, &policy)
-                && let Some(address) = state.address_of(id)
-            {
-                self.add(Type::MailboxFull, || {
-                    let reason = format!(
-                        "it holds {} of {} messages and {} of {} bytes, including dead letters",
-                        used.messages, policy.max_messages, used.bytes, policy.max_bytes
-                    );
-                    Detail::of(address, reason)
-                });
-            }
-        }
-        if !scope.is_cluster() {
-            return self.check_dead_letters_in(state, scope);
-        }
-        // Dead letters outlive their mailbox, so they are not found through it.
-        for (id, dead) in state.dead_letter_usage() {
-            self.add_dead_letters(dead.messages, || state.address_of(id));
-        }
-    }
-
-    fn check_dead_letters_in(&mut self, state: &State, scope: &Scope) {
-        let mut orphans = state.count_dead_letters_in(scope);
-        for (id, _) in state.mailboxes_in(scope, MailboxId::FIRST) {
-            let count = state.dead_letters_of(id).messages;
-            orphans = orphans.saturating_sub(count);
-            self.add_dead_letters(count, || state.address_of(id));
-        }
-        self.add_dead_letters(orphans, || None);
-    }
-
-    fn add_dead_letters(&mut self, count: u64, address: impl FnOnce() -> Option<Address>) {
-        if count > 0 {
-            self.add(Type::DeadLetters, || {
-                let reason = quantity(count, "dead letter") + " to resend or purge";
-                match address() {
-                    Some(address) => Detail::of(address, reason),
-                    None => Detail::unnamed(reason + ", from the mailbox of a deleted agent or inbox"),
-                }
             });
         }
     }

@@ -1,0 +1,84 @@
+//! Describes the monitor's problems as lines of `cluster health`.
+
+use super::Problems;
+use crate::{
+    api::{
+        agents::reasons::Reasons,
+        cluster::health::{MAX_LISTED, lines},
+    },
+    api_types::{Check, ReplicaView},
+    model::{Container, ContainerState, ReplicaId, text::without_output},
+    state::State,
+};
+
+/// `scheduled` is the number of active schedules.
+pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<Check> {
+    let mut reasons = Reasons::new(state);
+    let services = problems.worst_services().filter_map(|(id, outage)| {
+        let agent = state.agent(*id)?;
+        let status = state.replica(ReplicaId {
+            agent: *id,
+            ordinal: outage.first,
+        })?;
+        let mut replica = ReplicaView::new(status, state);
+        // Viewers may read health, but not the output of agents.
+        replica.reason = without_output(&replica.reason);
+        let reason = reasons.of_agent(agent, &mut replica);
+        Some(format!(
+            "agent `{}` {}: {reason}",
+            agent.spec.name,
+            outage.describe()
+        ))
+    });
+    let schedules = problems.schedules.iter().filter_map(|(id, problem)| {
+        let agent = state.agent(*id)?;
+        Some(format!("agent `{}` {}", agent.spec.name, problem.describe(agent)))
+    });
+    let pools = problems.pools.iter().filter_map(|id| {
+        let pool = state.pool(*id)?;
+        Some(format!(
+            "pool `{}` is failing: {}",
+            pool.spec.name,
+            pool.trouble.as_ref()?
+        ))
+    });
+    let disks = problems.disks.iter().filter_map(|id| {
+        let container = state.container(*id)?;
+        Some(format!(
+            "container `{}` {}",
+            container.name,
+            describe_full_disk(container)?
+        ))
+    });
+    let all_ready = Some("no service has lacked a replica for long".to_owned());
+    let on_time = (scheduled > 0).then(|| format!("{scheduled} active, none failing or behind"));
+    [
+        listed("services", problems.services.len(), services, all_ready),
+        listed("schedules", problems.schedules.len(), schedules, on_time),
+        listed("pools", problems.pools.len(), pools, None),
+        listed("disks", problems.disks.len(), disks, None),
+    ]
+    .concat()
+}
+
+fn listed(
+    name: &str,
+    total: usize,
+    details: impl Iterator<Item = String>,
+    well: Option<String>,
+) -> Vec<Check> {
+    let more = (total > MAX_LISTED).then(|| format!("and {} more", total - MAX_LISTED));
+    lines(name, details.take(MAX_LISTED).chain(more), well)
+}
+
+/// If a container is ready and its disk is full, a clause whose subject is the container.
+pub(in crate::api::cluster) fn describe_full_disk(container: &Container) -> Option<String> {
+    let host = container.assessment.as_ref()?;
+    (container.state == ContainerState::Ready && host.is_disk_full()).then(|| {
+        format!(
+            "has a full disk ({} of {} MiB free): free up space or inodes on the disk of its runner's data directory",
+            host.disk_free_bytes >> 20,
+            host.disk_bytes >> 20
+        )
+    })
+}

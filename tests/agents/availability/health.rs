@@ -1,0 +1,38 @@
+//! Cluster health, the summary and the metrics during failures. The tests are in `tests/health`, and start a `quorate dev` of their own.
+
+use std::process::Command;
+
+use crate::{
+    python::{at, passes},
+    stage::QUORATE,
+    support::{ports::Ports, tools::require_root},
+};
+
+fn run(name: &str) {
+    let ports = Ports::take(30);
+    passes(
+        Command::new(at("tests/health/run"))
+            .args(["-m", "unittest", "--verbose", name])
+            .env("QUORATE_PROGRAM", QUORATE)
+            .env("QUORATE_PORT", ports.first.to_string()),
+    );
+}
+
+#[test]
+fn health_starts_from_the_agents() {
+    run("test_agents");
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn a_full_disk_gets_no_agents() {
+    require_root();
+    run("test_machines.FullDisk");
+}
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn a_stateless_service_raises_no_alert_when_its_machine_dies() {
+    require_root();
+    run("test_machines.DeadMachine");
+}
