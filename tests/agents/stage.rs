@@ -46,6 +46,7 @@ impl Drop for Stage {
             let _ = docker(&["rm", "--force", name]);
         }
         if self.has_image {
+            crate::support::tools::release_images(&self.id);
             let _ = docker(&["rmi", "--force", &self.id]);
         }
         // A killed runner would leave its agents running.

@@ -64,3 +64,21 @@ fn volumes_follow_their_project_to_other_engines_and_out_of_a_backup() {
     crate::support::tools::require_root();
     run("test_volumes");
 }
+
+#[test]
+#[ignore = "make test-system: needs Docker"]
+fn a_used_image_survives_a_rebuild_and_is_released_with_its_agent() {
+    run("test_images.Rebuilds");
+}
+
+#[test]
+#[ignore = "make test-system: needs Docker"]
+fn a_registry_outage_deploys_no_older_image() {
+    run("test_images.Registries");
+}
+
+#[test]
+#[ignore = "make test-faults: takes long"]
+fn a_deploy_succeeds_on_a_slow_engine() {
+    run("test_images.BusyEngine");
+}

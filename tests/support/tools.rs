@@ -24,6 +24,16 @@ pub fn require_docker() {
     }
 }
 
+/// Removes the tags that a killed cluster has left on the images whose names start with `prefix`.
+pub fn release_images(prefix: &str) {
+    use quorate::dev::docker::docker;
+    let pattern = format!("kept.invalid/{}*", prefix.replace([':', '_', '.', '/'], "-"));
+    let listed = docker(&["images", "--format", "{{.Repository}}:{{.Tag}}", &pattern]);
+    for tag in listed.unwrap_or_default().lines() {
+        let _ = docker(&["rmi", "--force", tag]);
+    }
+}
+
 pub fn require_root() {
     assert!(Uid::effective().is_root(), "this test must run as root");
 }

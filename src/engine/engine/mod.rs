@@ -38,7 +38,7 @@ use tokio::time::Instant;
 pub use self::adoption::adopt;
 pub use self::deprecated::*;
 #[doc(hidden)]
-pub use self::images::{ImageFile, UnusedUploads};
+pub use self::images::{ImageFile, UnusedUploads, digest_in};
 pub use self::{
     adoption::{
         program::{Program, ProgramError},

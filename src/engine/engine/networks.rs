@@ -15,9 +15,10 @@ use tokio::time::timeout;
 use super::{
     Endpoint, EngineAccess,
     connection::{
-        calls::{Connection, MOST, count_labels, limited},
+        calls::{Connection, MOST, count_labels},
         error::CallError,
         responses::Network,
+        timeouts::{Step, Timeout},
     },
 };
 use crate::{
@@ -27,6 +28,9 @@ use crate::{
 
 /// The longest that reaching an engine may take; with the call itself it is below what an API request may take.
 const REACH: Duration = Duration::from_secs(3);
+
+/// The limit of the call itself, for which a client waits only briefly.
+const CALL: Duration = Duration::from_secs(5);
 
 /// Labels that all networks of an engine may have together: people ask for them, some at a time.
 const LABELS: usize = 4 * MOST;
@@ -86,7 +90,7 @@ pub struct NewNetwork {
 fn question_error(error: CallError) -> EngineCallError {
     let words = error.told();
     match error {
-        CallError::NotSent(_) | CallError::TimedOut => EngineCallError::Unreachable(words),
+        CallError::NotSent(_) | CallError::TimedOut(_) => EngineCallError::Unreachable(words),
         _ => EngineCallError::Failed(words),
     }
 }
@@ -157,7 +161,9 @@ impl EngineAccess {
                 labels: Some(labels.collect()),
                 ..Default::default()
             };
-            let made = limited(connection.docker.create_network(request)).await;
+            let step = Step::change("creating a network").within(CALL);
+            let call = connection.docker.create_network(request);
+            let made = connection.call(step, call).await;
             Ok(made.map_err(|error| change_error(error, what))?.id)
         })
         .await
@@ -173,7 +179,9 @@ impl EngineAccess {
         network: NetworkName,
     ) -> Result<(), EngineCallError> {
         self.run(endpoint, async move |connection| {
-            let removed = limited(connection.docker.remove_network(network.as_str())).await;
+            let step = Step::change("removing a network").within(CALL);
+            let call = connection.docker.remove_network(network.as_str());
+            let removed = connection.call(step, call).await;
             removed.map_err(|error| change_error(error, network_named(network.as_str())))
         })
         .await
@@ -198,7 +206,9 @@ impl EngineAccess {
             }),
         };
         self.run(endpoint, async move |connection| {
-            let done = limited(connection.docker.connect_network(network.as_str(), request)).await;
+            let step = Step::change("connecting a container").within(CALL);
+            let call = connection.docker.connect_network(network.as_str(), request);
+            let done = connection.call(step, call).await;
             done.map_err(|error| change_error(error, connection_to(network.as_str())))
         })
         .await
@@ -220,7 +230,9 @@ impl EngineAccess {
             force: Some(force),
         };
         self.run(endpoint, async move |connection| {
-            let done = limited(connection.docker.disconnect_network(network.as_str(), request)).await;
+            let step = Step::change("disconnecting a container").within(CALL);
+            let call = connection.docker.disconnect_network(network.as_str(), request);
+            let done = connection.call(step, call).await;
             done.map_err(|error| change_error(error, connection_to(network.as_str())))
         })
         .await
@@ -266,7 +278,11 @@ async fn list(connection: &Connection) -> Result<Vec<EngineNetwork>, EngineCallE
         networks.push(one);
         Ok(())
     });
-    listed.await.map_err(question_error)?;
+    let late = Timeout::Overdue(Step::query("listing networks").within(CALL));
+    let listed = timeout(CALL, listed).await;
+    listed
+        .unwrap_or(Err(CallError::TimedOut(late)))
+        .map_err(question_error)?;
     networks.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     Ok(networks)
 }

@@ -3,28 +3,27 @@
 //! Each call first looks what is there, so it may be repeated by any leader at any time. Nothing is removed that does not carry the
 //! pool's label. As everywhere, an engine's own words go no further than the log.
 
-use std::{collections::HashMap, time::Duration};
+use std::collections::HashMap;
 
 use bollard::{
     models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountTypeEnum},
     query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions},
 };
 use serde_json::json;
-use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use super::{
     Endpoint, Program, PullFailure,
     adoption::{holder, inside::InsideError},
-    connection::{calls::Connection, error::CallError},
+    connection::{calls::Connection, error::CallError, timeouts::Step},
     observed::ENABLED,
 };
 use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, ProjectSite, Volume};
 
-/// For a container to be made, started or removed, on a machine that is busy.
-const CHANGE: Duration = Duration::from_secs(60);
-
+const DENIED: &str = "the engine denies the request: allow it in its authorization plugin or proxy; the leader's log has the response";
 const PORT_TAKEN: &str = "a published port is in use on the engine's machine: stop the program that has it, or publish another port";
+const BAD_LAYER: &str =
+    "the engine cannot unpack the image, so a layer may be damaged: rebuild and deploy it";
 const NO_SUBNET: &str = "the engine has no free subnet for the project's network: run `docker network prune`, or extend its `default-address-pools`";
 
 /// Why a pool's container is not there, or still is. It may have been done all the same.
@@ -69,7 +68,8 @@ impl From<CallError> for PoolError {
     fn from(error: CallError) -> Self {
         let words = error.told();
         match error {
-            CallError::Refused { words, .. } if words.contains("no space left") => Self::Full,
+            _ if error.is_full() => Self::Full,
+            _ if error.is_denied() => Self::Engine(DENIED.into()),
             _ => Self::Engine(words),
         }
     }
@@ -100,17 +100,13 @@ pub struct PoolEngine {
     pub(super) cluster: String,
 }
 
-pub(super) async fn changed<T>(
-    call: impl Future<Output = Result<T, bollard::errors::Error>>,
-) -> Result<T, CallError> {
-    Ok(timeout(CHANGE, call).await.map_err(|_| CallError::TimedOut)??)
-}
-
 /// Explains an error from the creation or the start of a container.
 pub(super) fn of_making(error: CallError) -> PoolError {
     if let CallError::Refused { words, .. } = &error {
         let causes = [
             ("port is already allocated", PORT_TAKEN),
+            // The containerd image store may unpack an image only for its first container.
+            ("wrong diff id", BAD_LAYER),
             ("address already in use", PORT_TAKEN),
             ("non-overlapping IPv4 address pool", NO_SUBNET),
             ("address pools have been fully subnetted", NO_SUBNET),
@@ -123,7 +119,7 @@ pub(super) fn of_making(error: CallError) -> PoolError {
             return PoolError::Engine((*cause).into());
         }
     }
-    let answered = error.status().is_some();
+    let answered = error.status().is_some() && !error.is_transient() && !error.is_denied();
     match PoolError::from(error) {
         PoolError::Engine(_) if answered => PoolError::Refused,
         other => other,
@@ -136,15 +132,19 @@ impl PoolEngine {
     /// # Errors
     /// When it can't be reached.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, PoolError> {
-        let opened = timeout(CHANGE, Connection::open(endpoint)).await;
-        let mut connection = opened.map_err(|_| CallError::TimedOut)??;
-        connection.docker.set_timeout(CHANGE);
+        let connection = Connection::open(endpoint).await?;
         let is_plain_tcp = matches!(endpoint.url, EngineUrl::Tcp(_));
         Ok(Self {
             connection,
             is_plain_tcp,
             cluster: String::new(),
         })
+    }
+
+    /// Whether the latest call has failed only because the engine was unavailable. Its outcome is then unknown.
+    #[doc(hidden)]
+    pub fn was_interrupted(&self) -> bool {
+        self.connection.was_interrupted()
     }
 
     pub(super) async fn list(&self, pool: PoolId, name: Option<&str>) -> Result<Vec<Listed>, CallError> {
@@ -228,9 +228,12 @@ impl PoolEngine {
             };
         }
         let mut body = body(pool, &self.provide(digest, login).await?);
+        self.keep_image(&pool.spec.image, digest).await;
         self.configure(&mut body, pool, site).await?;
         let options = CreateContainerOptionsBuilder::new().name(name).build();
-        match changed(self.connection.docker.create_container(Some(options), body)).await {
+        let step = Step::change("creating a container");
+        let call = self.connection.docker.create_container(Some(options), body);
+        match self.connection.call(step, call).await {
             // The previous leader is creating it. The next attempt finds it, if it belongs to the pool.
             Err(error) if error.status() == Some(409) => Ok(false),
             made => made.map(|_| true).map_err(of_making),
@@ -263,7 +266,10 @@ impl PoolEngine {
             .connection
             .docker
             .start_container(name, None::<StartContainerOptions>);
-        changed(started).await.map_err(of_making)
+        self.connection
+            .call(Step::change("starting a container"), started)
+            .await
+            .map_err(of_making)
     }
 
     /// Removes those of a pool's containers whose names are `unwanted`, with the volumes that only they have.
@@ -278,7 +284,9 @@ impl PoolEngine {
             .filter(|one| unwanted(&one.name))
         {
             let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-            match changed(self.connection.docker.remove_container(&one.id, Some(options))).await {
+            let step = Step::change("removing a container");
+            let call = self.connection.docker.remove_container(&one.id, Some(options));
+            match self.connection.call(step, call).await {
                 Err(error) if !error.is_not_found() => return Err(error.into()),
                 _ => {}
             }

@@ -13,8 +13,8 @@ use bollard::{
 use tokio::sync::Mutex;
 
 use super::{
-    connection::error::CallError,
-    pools::{PoolEngine, PoolError, changed, of_making},
+    connection::{error::CallError, timeouts::Step},
+    pools::{PoolEngine, PoolError, of_making},
 };
 use crate::model::ContainerSpec;
 
@@ -103,7 +103,9 @@ impl PoolEngine {
             None => self.create_internal_network(&name, None).await?,
         };
         let subnet = self.subnet_of(&probe).await?;
-        changed(self.connection.docker.remove_network(&probe)).await?;
+        let step = Step::change("removing a network");
+        let call = self.connection.docker.remove_network(&probe);
+        self.connection.call(step, call).await?;
         Ok(subnet)
     }
 
@@ -115,16 +117,21 @@ impl PoolEngine {
             ipam,
             ..Default::default()
         };
-        Ok(changed(self.connection.docker.create_network(request)).await?.id)
+        let step = Step::change("creating a network");
+        let call = self.connection.docker.create_network(request);
+        Ok(self.connection.call(step, call).await?.id)
     }
 
     async fn subnet_of(&self, network: &str) -> Result<Option<Subnet>, CallError> {
-        let found = changed(
-            self.connection
-                .docker
-                .inspect_network(network, None::<InspectNetworkOptions>),
-        )
-        .await?;
+        let found = self
+            .connection
+            .call(
+                Step::query("inspecting a network"),
+                self.connection
+                    .docker
+                    .inspect_network(network, None::<InspectNetworkOptions>),
+            )
+            .await?;
         Ok(found
             .ipam
             .and_then(|ipam| ipam.config)
@@ -160,7 +167,9 @@ impl PoolEngine {
                 ..Default::default()
             }),
         };
-        match changed(self.connection.docker.connect_network(network, request)).await {
+        let step = Step::change("connecting a container");
+        let call = self.connection.docker.connect_network(network, request);
+        match self.connection.call(step, call).await {
             Err(CallError::Refused { words, .. }) if words.contains("already") => Ok(()),
             connected => connected.map_err(of_making),
         }
@@ -170,7 +179,9 @@ impl PoolEngine {
     /// removal of that container tries again.
     #[doc(hidden)]
     pub async fn remove_project_network(&self, name: &str) {
-        if let Err(error) = changed(self.connection.docker.remove_network(name)).await {
+        let step = Step::change("removing a network");
+        let call = self.connection.docker.remove_network(name);
+        if let Err(error) = self.connection.call(step, call).await {
             tracing::debug!(network = name, %error, "a project's network was not removed");
         }
     }

@@ -13,8 +13,8 @@ use bollard::{models::VolumeCreateOptions, query_parameters::RemoveVolumeOptions
 use tokio::sync::Mutex;
 
 use super::{
-    connection::error::CallError,
-    pools::{PoolEngine, PoolError, changed},
+    connection::{error::CallError, timeouts::Step},
+    pools::{PoolEngine, PoolError},
 };
 
 /// The label that ties a marker to its volume.
@@ -28,7 +28,9 @@ fn marker_of(volume: &str) -> String {
 impl PoolEngine {
     /// A volume's labels, or `None` if it does not exist.
     async fn volume_labels(&self, name: &str) -> Result<Option<HashMap<String, String>>, CallError> {
-        match changed(self.connection.docker.inspect_volume(name)).await {
+        let step = Step::query("inspecting a volume");
+        let call = self.connection.docker.inspect_volume(name);
+        match self.connection.call(step, call).await {
             Err(error) if error.is_not_found() => Ok(None),
             found => found.map(|volume| Some(volume.labels)),
         }
@@ -54,7 +56,9 @@ impl PoolEngine {
             ..Default::default()
         };
         // An earlier attempt may have left the marker, and then its label is returned.
-        let marker = changed(self.connection.docker.create_volume(request)).await?;
+        let step = Step::change("creating a volume");
+        let call = self.connection.docker.create_volume(request);
+        let marker = self.connection.call(step, call).await?;
         Ok(Some(marker.labels))
     }
 
@@ -80,7 +84,9 @@ impl PoolEngine {
             unpack.await?;
         }
         let docker = &self.connection.docker;
-        match changed(docker.remove_volume(&marker, None::<RemoveVolumeOptions>)).await {
+        let step = Step::change("removing a volume");
+        let call = docker.remove_volume(&marker, None::<RemoveVolumeOptions>);
+        match self.connection.call(step, call).await {
             Err(error) if !error.is_not_found() => Err(error.into()),
             _ => Ok(()),
         }

@@ -2,7 +2,7 @@
 //!
 //! Every step may be repeated until the container has started. Named volumes are never removed.
 
-use std::{collections::HashMap, io, time::Duration};
+use std::{collections::HashMap, io};
 
 use bollard::{
     body_try_stream,
@@ -14,19 +14,16 @@ use bollard::{
 };
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::{sync::Mutex, time::timeout};
+use tokio::sync::Mutex;
 
 use super::{
     adoption::archive::Upload,
-    connection::error::CallError,
-    pools::{PoolEngine, PoolError, changed},
+    connection::{error::CallError, timeouts::Step},
+    pools::{PoolEngine, PoolError},
 };
 use crate::model::{
     BundleId, ContainerSpec, Mount, MountKind, Pool, ProjectSite, RESTORE_DIR, RESTORE_PENDING,
 };
-
-/// The time limit for copying a project's files into a container.
-const COPY: Duration = Duration::from_secs(600);
 
 /// The content of a bundle, or `None` if the managers have lost it.
 type Content = Option<BoxStream<'static, io::Result<Bytes>>>;
@@ -52,7 +49,9 @@ impl PoolEngine {
         };
         // The engine would create a missing one.
         for Mount { source, .. } in spec.mounts.iter().filter(|one| one.kind == MountKind::External) {
-            match changed(self.connection.docker.inspect_volume(source)).await {
+            let step = Step::query("inspecting a volume");
+            let call = self.connection.docker.inspect_volume(source);
+            match self.connection.call(step, call).await {
                 Err(error) if error.is_not_found() => {
                     return Err(PoolError::Engine(format!(
                         "the external volume `{source}` does not exist: run `docker volume create {source}` there"
@@ -187,10 +186,16 @@ impl PoolEngine {
         let lost = "no reachable manager has an intact copy of the mounted files: run `quorate apply` again";
         let body = body_try_stream(files.ok_or_else(|| PoolError::Engine(lost.into()))?);
         let options = UploadToContainerOptionsBuilder::new().path("/").build();
-        let docker = self.connection.docker.clone().with_timeout(COPY);
-        let copied = timeout(COPY, docker.upload_to_container(name, Some(options), body)).await;
-        if let Err(error) = copied.map_err(|_| CallError::TimedOut)? {
-            let why = PoolError::from(CallError::from(error));
+        let request = self
+            .connection
+            .docker
+            .upload_to_container(name, Some(options), body);
+        let step = Step::transfer("copying the mounted files");
+        if let Err(error) = self.connection.call(step, request).await {
+            if error.is_full() || matches!(error, CallError::TimedOut(_)) {
+                return Err(error.into());
+            }
+            let why = PoolError::from(error);
             return Err(PoolError::Engine(format!(
                 "cannot copy the mounted files, whose targets must not be in a read-only volume: {why}"
             )));

@@ -3,8 +3,8 @@
 use bollard::query_parameters::{RenameContainerOptionsBuilder, StopContainerOptions};
 
 use super::{
-    connection::error::CallError,
-    pools::{PoolEngine, PoolError, changed},
+    connection::{error::CallError, timeouts::Step},
+    pools::{PoolEngine, PoolError},
 };
 use crate::model::PoolId;
 
@@ -23,15 +23,22 @@ impl PoolEngine {
             return Ok(());
         };
         let docker = &self.connection.docker;
-        changed(docker.stop_container(&container.id, None::<StopContainerOptions>)).await?;
+        let step = Step::change("stopping a container");
+        let call = docker.stop_container(&container.id, None::<StopContainerOptions>);
+        self.connection.call(step, call).await?;
         if all.iter().filter(|one| one.name.ends_with(SUFFIX)).count() >= MAX_KEPT {
             return Err(PoolError::Engine(format!(
                 "it has {MAX_KEPT} containers whose names end in `{SUFFIX}`: copy their files, and remove them"
             )));
         }
         let options = RenameContainerOptionsBuilder::new().name(&format!("{name}{SUFFIX}"));
-        let renamed: Result<(), CallError> =
-            changed(docker.rename_container(&container.id, options.build())).await;
+        let renamed: Result<(), CallError> = self
+            .connection
+            .call(
+                Step::change("renaming a container"),
+                docker.rename_container(&container.id, options.build()),
+            )
+            .await;
         Ok(renamed?)
     }
 }

@@ -41,13 +41,18 @@ impl Drop for Fixture {
 
 /// The engine's images of a repository, each with its tag and its id.
 fn tags(repository: &str) -> String {
-    docker(&[
-        "images",
-        "--format",
-        "{{.Repository}}:{{.Tag}} {{.ID}}",
-        repository,
-    ])
-    .unwrap()
+    let list = || {
+        docker(&[
+            "images",
+            "--format",
+            "{{.Repository}}:{{.Tag}} {{.ID}}",
+            repository,
+        ])
+    };
+    // The containerd image store fails a list if an image is removed meanwhile.
+    (0..5)
+        .find_map(|_| list().ok())
+        .unwrap_or_else(|| list().unwrap())
 }
 
 impl Fixture {

@@ -66,6 +66,7 @@ impl Drop for Yard {
             tell(docker(&["volume", "rm", "--force", name]));
         }
         for name in self.images.borrow().iter() {
+            crate::support::tools::release_images(name);
             tell(docker(&["rmi", "--force", name]));
         }
     }

@@ -5,8 +5,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use axum::http::HeaderMap;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     api::App,
@@ -16,17 +17,34 @@ use crate::{
     state::State,
 };
 
-/// The time limit for all engines together. Clients allow 5 s for the whole request.
+/// The default time limit for all engines together. Older clients allow 5 s for the whole request.
 const RESOLVE: Duration = Duration::from_secs(4);
+
+/// The longest limit that a request can ask for.
+const RESOLVE_AT_MOST: Duration = Duration::from_secs(60);
 
 /// How long an engine has to respond before the next one is asked as well.
 const HEAD_START: Duration = Duration::from_secs(1);
+
+/// The time limit that a request asks for with `Prefer: wait=SECONDS`: <https://www.rfc-editor.org/rfc/rfc7240#section-4.3>.
+fn time_limit(headers: &HeaderMap) -> Duration {
+    let values = headers
+        .get_all("prefer")
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    let seconds = values
+        .flat_map(|value| value.split(','))
+        .find_map(|one| one.trim().strip_prefix("wait=")?.parse::<u64>().ok());
+    Duration::from_secs(seconds.unwrap_or_default()).clamp(RESOLVE, RESOLVE_AT_MOST)
+}
 
 /// Also returns a warning if the agent keeps its digest only because the tag could not be looked up.
 pub(super) async fn with_digest(
     app: &App,
     scope: &Scope,
     spec: Arc<AgentSpec>,
+    headers: &HeaderMap,
+    is_dry_run: bool,
 ) -> Result<(Arc<AgentSpec>, Option<String>), Problem> {
     if spec.image.is_none() && spec.image_digest.is_none() && spec.image_upload.is_none() {
         return Ok((spec, None));
@@ -50,14 +68,24 @@ pub(super) async fn with_digest(
         spec.image_digest = Some(given);
     } else if state.is_v3() && !image.contains('@') {
         let previous = same.and_then(|agent| agent.spec.image_digest.clone());
-        let found = timeout(
-            RESOLVE,
-            Box::pin(resolve(app, &state, &image, previous.as_deref())),
+        // A generation without a digest runs the image that its pool has resolved.
+        let current = previous.clone().or_else(|| {
+            let pinned = state.image_pool(&same?.spec.image_key()?)?.digest.as_deref()?;
+            pinned.rsplit('@').next().map(str::to_owned)
+        });
+        let deadline = Instant::now() + time_limit(headers);
+        let found = timeout_at(
+            deadline,
+            Box::pin(resolve(app, &state, &image, current.as_deref())),
         )
         .await;
         // Without an answer, the pool resolves the tag of a new image, and reports why it cannot.
-        let found = found.ok().flatten();
-        if found.is_none() && previous.is_some() {
+        let (found, engine) = found.ok().flatten().unzip();
+        if !is_dry_run && let (Some(digest), Some(engine)) = (&found, &engine) {
+            // The next build may follow at once. After a timeout, the leader marks the image.
+            let _ = timeout_at(deadline, Box::pin(engine.keep_image(&image, digest))).await;
+        }
+        if found.is_none() && current.is_some() {
             // The caller expects another image, usually because its dry run has just found one.
             if names_digest {
                 let why = format!(
@@ -91,7 +119,12 @@ fn has_had(agent: &Agent, image: &str, digest: &str) -> bool {
 }
 
 /// Asks the policy's engines in their order. No registry is contacted for an image that is not allowed.
-async fn resolve(app: &App, state: &State, image: &str, previous: Option<&str>) -> Option<String> {
+async fn resolve(
+    app: &App,
+    state: &State,
+    image: &str,
+    previous: Option<&str>,
+) -> Option<(String, PoolEngine)> {
     let policy = state.image_settings().policy.as_ref();
     let policy = policy.filter(|policy| policy.allows(image))?;
     let login = policy.secret_for(image).and_then(|name| {
@@ -106,25 +139,28 @@ async fn resolve(app: &App, state: &State, image: &str, previous: Option<&str>) 
         .partition(|engine| engine.state == EngineState::Unknown || state.engine_obstacle(engine).is_none());
     let mut attempts = Vec::new();
     for engine in if open.is_empty() { closed } else { open } {
-        attempts.push(ask(app, engine, image, login.as_ref(), previous));
+        attempts.push(ask(app, state, engine, image, login.as_ref(), previous));
     }
     first_answer(attempts).await
 }
 
 async fn ask(
     app: &App,
+    state: &State,
     engine: &Engine,
     image: &str,
     login: Option<&RegistryLogin>,
     previous: Option<&str>,
-) -> Option<String> {
+) -> Option<(String, PoolEngine)> {
     let endpoint = app.engines().to(engine);
     let engine = Box::pin(PoolEngine::open(&endpoint)).await.ok()?;
-    Box::pin(engine.resolve(image, login, previous)).await.ok()?
+    let engine = engine.for_cluster(state.cluster_id().unwrap_or_default());
+    let digest = Box::pin(engine.resolve(image, login, previous)).await.ok()??;
+    Some((digest, engine))
 }
 
 /// Runs attempts in order until one has an answer. The next one starts when another has failed, or after [`HEAD_START`].
-async fn first_answer(attempts: Vec<impl Future<Output = Option<String>>>) -> Option<String> {
+async fn first_answer<T>(attempts: Vec<impl Future<Output = Option<T>>>) -> Option<T> {
     let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
     loop {
         running.extend(waiting.next());

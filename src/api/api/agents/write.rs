@@ -40,6 +40,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 /// Deploy an agent
 ///
 /// Its replicas are placed as soon as containers have capacity for them.
+/// The header `Prefer: wait=SECONDS` allows up to 60 seconds, instead of 4, for looking up the tag of its `image`.
 #[utoipa::path(post, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.deploy",
     params(Tried, Keyed),
@@ -71,6 +72,7 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
 /// Update an agent's spec
 ///
 /// If the change requires it, replicas are replaced according to the agent's update policy.
+/// The header `Prefer: wait=SECONDS` allows up to 60 seconds, instead of 4, for looking up the tag of its `image`.
 #[utoipa::path(put, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.update",
     params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
@@ -330,7 +332,8 @@ impl Change {
     }
 
     async fn with_digest(&mut self, spec: Arc<AgentSpec>) -> Result<Arc<AgentSpec>, Problem> {
-        let (spec, warning) = with_digest(&self.app, &self.call.caller.scope, spec).await?;
+        let (scope, headers) = (&self.call.caller.scope, self.call.headers());
+        let (spec, warning) = with_digest(&self.app, scope, spec, headers, self.trial.is_some()).await?;
         if let Some(trial) = &mut self.trial {
             trial.warning = warning;
         }

@@ -1,7 +1,12 @@
 //! Client methods that read, deploy, change and delete agents, and that manage secrets.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use reqwest::Method;
+use reqwest::{
+    Method,
+    header::{HeaderName, HeaderValue},
+};
 use serde_json::{Value, json};
 
 use super::updates::with_unknown;
@@ -15,7 +20,7 @@ use crate::{
             ScaleRequest, SecretView,
         },
     },
-    model::{AgentSpec, Generation},
+    model::{AgentSpec, Generation, UPLOAD_REGISTRY, registry_of},
 };
 
 /// What can be asked for an agent that is there.
@@ -50,8 +55,8 @@ impl AgentAction<'_> {
         let path = at("agents", name);
         let post = |verb| Outgoing::write(Method::POST, format!("{path}/{verb}"));
         Ok(condition.on(match self {
-            Self::Update(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
-            Self::UpdateJson(spec) => Outgoing::write(Method::PUT, &path).json(spec)?,
+            Self::Update(spec) => spec_request(Method::PUT, &path, spec.image.as_deref()).json(spec)?,
+            Self::UpdateJson(spec) => spec_request(Method::PUT, &path, spec["image"].as_str()).json(spec)?,
             Self::Scale(replicas) => post("scale").json(&ScaleRequest { replicas })?,
             Self::Rollback(generation) | Self::RollbackWithData(generation) => {
                 let restore_data = matches!(self, Self::RollbackWithData(_));
@@ -70,8 +75,21 @@ impl AgentAction<'_> {
     }
 }
 
+/// A request that stores a spec. The manager first looks up the tag of its `image`, which takes a while on a busy engine.
+fn spec_request(method: Method, path: &str, image: Option<&str>) -> Outgoing {
+    let mut request = Outgoing::write(method, path);
+    if image.is_none_or(|image| image.contains('@') || registry_of(image) == UPLOAD_REGISTRY) {
+        return request;
+    }
+    request.within = Duration::from_secs(65);
+    request.header(
+        HeaderName::from_static("prefer"),
+        HeaderValue::from_static("wait=60"),
+    )
+}
+
 fn deployment(spec: &AgentSpec) -> Result<Outgoing, ClientError> {
-    Outgoing::write(Method::POST, "/api/v1/agents").json(spec)
+    spec_request(Method::POST, "/api/v1/agents", spec.image.as_deref()).json(spec)
 }
 
 impl Client {

@@ -48,9 +48,9 @@ pub use crate::engine::{Program, ProgramError};
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// The longest the engine may take until the binary is there and was tried out. What comes after has its
-/// own, shorter bounds, and is not cut off between the start and the look at what became of it.
-const PREPARED: Duration = Duration::from_secs(180);
+/// The time limit for copying and testing the binary on an engine that responds. The start of the runner has its own limits, so
+/// that it is not interrupted before its result is known.
+pub(super) const PREPARED: Duration = Duration::from_secs(900);
 
 /// How long its join token is good for.
 const TOKEN_LIFE: Duration = Duration::from_secs(300);

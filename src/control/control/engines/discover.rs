@@ -61,7 +61,7 @@ const REASON: usize = 500;
 const TICK: Duration = Duration::from_millis(500);
 
 /// Revisions noted for looking back: more than a list may take.
-const NOTES: usize = 64;
+const NOTES: usize = 512;
 
 /// Doubts that may wait for the watcher.
 const ASKS: usize = 64;

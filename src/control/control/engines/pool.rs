@@ -15,7 +15,7 @@ use super::{
     adopt::Adopter,
     images::ReadBundle,
     pool_member::{Revival, TrackedContainer},
-    pool_work::{Job, Unseal, Work},
+    pool_work::{Failure, Job, Unseal, Work},
 };
 use crate::{
     backoff::Backoff,
@@ -216,13 +216,8 @@ impl Default for PoolProgress {
 }
 
 impl PoolProgress {
-    /// Takes in what an engine has said of a container that was to be made.
-    fn note(&mut self, number: u64, made: Result<(), String>) {
-        let seen = self.members.entry(number).or_default();
-        match made {
-            Ok(()) => seen.started = seen.started.or(Some(Instant::now())),
-            Err(why) => seen.failure = Some(why),
-        }
+    fn note(&mut self, number: u64, made: Result<(), Failure>) {
+        self.members.entry(number).or_default().note(made);
     }
 
     /// Moves a project that has waited long enough for the engine with its volumes.
@@ -255,6 +250,9 @@ impl PoolProgress {
                 idle,
                 reason: reason.into(),
             };
+            if let Some(record) = record {
+                seen.note_adoption(state, member.engine, record);
+            }
             let (mut job, broken) = (None, seen.broken(pool, number, record));
             let revival = record.and_then(|record| seen.revival(state, pool, member.engine, record));
             match (member.leaving, record) {

@@ -4,12 +4,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
+use super::{adopt::PREPARED, pool_work::Failure};
 use crate::{
-    model::{Container, EngineId, Pool},
+    model::{Container, EngineId, MAY_ADOPT, Pool},
     state::State,
 };
 
-/// How long a container's runner may take to join after the container's start.
+/// How long a container's runner may take to join after the container's start, or after the first attempt to install it.
 const JOINED_WITHIN: Duration = Duration::from_secs(120);
 
 /// How long an engine that has reconnected may take to report a container as exited.
@@ -18,6 +19,9 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 /// A container that keeps dying or failing to start may be damaged, and is replaced.
 const MAX_ATTEMPTS: usize = 3;
 const ATTEMPTS_WITHIN: Duration = Duration::from_secs(600);
+
+/// How many consecutive calls about a container are repeated because its engine was unavailable.
+const MAX_RETRIES: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedContainer {
@@ -32,6 +36,10 @@ pub(super) struct TrackedContainer {
     engine_down_at: Option<Instant>,
     /// The recent attempts to start it again.
     attempts: BTreeSet<Instant>,
+    /// The consecutive calls that found its engine unavailable.
+    retries: u32,
+    /// When it was last seen waiting for the first attempt to install its runner.
+    installing_at: Option<Instant>,
 }
 
 /// The steps of starting a dead container again.
@@ -42,9 +50,36 @@ pub(super) enum Revival {
 }
 
 impl TrackedContainer {
+    /// Records the result of a call that creates or starts the container.
+    pub(super) fn note(&mut self, result: Result<(), Failure>) {
+        // Until the engine has done any work for it, another engine may as well be tried.
+        let may_exist = self.started.is_some() || self.retries > 0;
+        let may_retry = self.retries < MAX_RETRIES;
+        match result {
+            Ok(()) => (self.started, self.retries) = (self.started.or(Some(Instant::now())), 0),
+            Err(Failure::Interrupted(_)) if may_retry => self.retries += 1,
+            Err(Failure::Unreachable(_)) if may_retry && may_exist => self.retries += 1,
+            Err(failure) => self.failure = Some(failure.into_reason()),
+        }
+    }
+
+    /// Extends the time to join while a connected engine is still installing the runner. Any result of that is in `adoption`.
+    pub(super) fn note_adoption(&mut self, state: &State, engine: EngineId, record: &Container) {
+        let is_pending = record.waits_for_runner() && record.adoption.is_none();
+        if is_pending && record.labels.engine.get(MAY_ADOPT) != Some("false") && state.engine_responds(engine)
+        {
+            self.installing_at = Some(Instant::now());
+        }
+    }
+
     fn is_late(&self) -> bool {
-        self.started
-            .is_some_and(|started| started.elapsed() >= JOINED_WITHIN)
+        self.started.is_some_and(|started| {
+            let installed = self
+                .installing_at
+                .unwrap_or(started)
+                .clamp(started, started + PREPARED);
+            installed.elapsed() >= JOINED_WITHIN
+        })
     }
 
     /// The next step for a dead container that has a replica's newest files. With `None`, a dead container is replaced.
@@ -96,5 +131,41 @@ impl TrackedContainer {
             _ => return self.failure.clone(),
         };
         Some(format!("container `{}`: {why}", pool.member_name(number)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_retried_before_the_container_is_given_up() {
+        let mut interrupted = TrackedContainer::default();
+        interrupted.note(Err(Failure::Interrupted("silent".into())));
+        for _ in 0..MAX_RETRIES {
+            assert_eq!(interrupted.failure, None);
+            interrupted.note(Err(Failure::Unreachable("down".into())));
+        }
+        assert_eq!(interrupted.failure.as_deref(), Some("down"));
+        for failure in [Failure::Unreachable, Failure::Failed] {
+            let mut new = TrackedContainer::default();
+            new.note(Err(failure("no".into())));
+            assert_eq!(new.failure.as_deref(), Some("no"));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_installation_extends_the_time_to_join_up_to_a_limit() {
+        let mut container = TrackedContainer::default();
+        container.note(Ok(()));
+        advance(PREPARED).await;
+        assert!(container.is_late());
+        container.installing_at = Some(Instant::now());
+        assert!(!container.is_late());
+        advance(JOINED_WITHIN).await;
+        container.installing_at = Some(Instant::now());
+        assert!(container.is_late());
     }
 }

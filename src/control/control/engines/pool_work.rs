@@ -7,10 +7,10 @@ use tokio::{
     task::{Id, JoinSet},
 };
 
-use super::images::{ReadBundle, digest_in};
+use super::images::ReadBundle;
 use crate::{
     command::PoolStep,
-    engine::{Endpoint, EngineAccess, PoolEngine, PoolError, Program, RegistryLogin},
+    engine::{EngineAccess, PoolEngine, PoolError, Program, RegistryLogin, digest_in},
     model::{EngineId, Name, Pool, PoolId, is_upload_key},
     state::State,
     task::SpawnBoxed,
@@ -51,8 +51,25 @@ impl Job {
     }
 }
 
-/// What is to be said in the log, if anything; or why it was not done.
-type Done = Result<Option<PoolStep>, String>;
+/// Why a job did not finish.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The engine was not asked to do anything.
+    Unreachable(String),
+    /// The engine became unavailable during the job, whose outcome is unknown.
+    Interrupted(String),
+    Failed(String),
+}
+
+impl Failure {
+    pub(super) fn into_reason(self) -> String {
+        let (Self::Unreachable(reason) | Self::Interrupted(reason) | Self::Failed(reason)) = self;
+        reason
+    }
+}
+
+/// The result of a job: the step to propose, if any.
+type Done = Result<Option<PoolStep>, Failure>;
 
 pub(in crate::control) struct Work {
     access: EngineAccess,
@@ -120,19 +137,27 @@ impl Work {
                 // Nobody can reach it any more. What is left there is the operator's, who has removed the engine.
                 return match job {
                     Job::Remove(number) => Ok(Some(PoolStep::Removed(number))),
-                    _ => Err("its engine was removed".into()),
+                    _ => Err(Failure::Failed("its engine was removed".into())),
                 };
             };
+            let login = login.transpose().map_err(Failure::Failed)?;
+            let reason = |error: PoolError| format!("engine `{name}`: {error}");
+            let opened = PoolEngine::open(&endpoint).await;
+            let engine = opened.map_err(|error| Failure::Unreachable(reason(error)))?;
+            let engine = engine.for_cluster(state.cluster_id().unwrap_or_default());
             let done = carry_out(
-                &endpoint,
+                &engine,
                 (&state, &pool),
                 job,
-                login.transpose()?,
+                login,
                 program.as_deref(),
                 (&read_bundle, &turn),
             )
             .await;
-            done.map_err(|error| format!("engine `{name}`: {error}"))
+            done.map_err(|error| match error {
+                PoolError::Engine(_) if engine.was_interrupted() => Failure::Interrupted(reason(error)),
+                _ => Failure::Failed(reason(error)),
+            })
         });
         self.jobs.insert(task.id(), (id, engine, job));
         true
@@ -141,19 +166,26 @@ impl Work {
     /// The steps that follow from the jobs that have ended. `made` hears what became of each container that was to be made.
     pub(super) fn results(
         &mut self,
-        mut made: impl FnMut(PoolId, u64, Result<(), String>),
+        mut made: impl FnMut(PoolId, u64, Result<(), Failure>),
     ) -> Vec<(PoolId, PoolStep)> {
         let mut steps = Vec::new();
         while let Some(ended) = self.running.try_join_next_with_id() {
-            let (task, done) =
-                ended.unwrap_or_else(|error| (error.id(), Err("the engine call panicked".into())));
+            let (task, done) = ended.unwrap_or_else(|error| {
+                (
+                    error.id(),
+                    Err(Failure::Failed("the engine call panicked".into())),
+                )
+            });
             let Some((pool, _, job)) = self.jobs.remove(&task) else {
                 continue;
             };
             match (job, done) {
                 (_, Ok(Some(step))) => steps.push((pool, step)),
                 (Job::Make(number) | Job::Restart(number), done) => made(pool, number, done.map(drop)),
-                (_, Err(why)) => tracing::warn!(%pool, why, "cannot remove a pool container yet"),
+                (_, Err(failure)) => {
+                    let why = failure.into_reason();
+                    tracing::warn!(%pool, why, "cannot remove a pool container yet");
+                }
                 (_, Ok(None)) => {}
             }
         }
@@ -162,15 +194,13 @@ impl Work {
 }
 
 async fn carry_out(
-    endpoint: &Endpoint,
+    engine: &PoolEngine,
     (state, pool): (&State, &Pool),
     job: Job,
     login: Option<RegistryLogin>,
     program: Option<&Program>,
     (read_bundle, turn): (&ReadBundle, &Mutex<()>),
 ) -> Result<Option<PoolStep>, PoolError> {
-    let engine = PoolEngine::open(endpoint).await?;
-    let engine = engine.for_cluster(state.cluster_id().unwrap_or_default());
     match (job, &pool.digest) {
         // No container is made before the log has the digest: two leaders could find two.
         (Job::Make(_), None) => {

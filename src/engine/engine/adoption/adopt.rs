@@ -186,6 +186,11 @@ async fn bring(
                     last_words,
                 })));
             }
+            // The directory is not at fault.
+            Err(InsideError::Call(error @ CallError::TimedOut(_))) => return Err(error.into()),
+            Err(InsideError::Call(error)) if error.is_full() => {
+                failures.push(format!("in {}: the disk is full", dir.path))
+            }
             Err(error) => failures.push(format!("in {}: {error}", dir.path)),
         }
     }

@@ -1,6 +1,6 @@
 //! What an engine can do inside a running container, each with its time limit.
 
-use std::{fmt, future::Future, io, path::Path, time::Duration};
+use std::{fmt, io, path::Path};
 
 use bollard::{
     body_try_stream,
@@ -12,26 +12,15 @@ use bollard::{
     },
 };
 use futures::stream::{BoxStream, StreamExt as _};
-use tokio::{
-    io::{AsyncWrite, AsyncWriteExt as _},
-    time::timeout,
-};
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::archive::{self, First, Upload};
 use crate::{
-    engine::connection::{
-        calls::{Connection, limited},
-        error::CallError,
-        responses::Inspection,
-    },
+    engine::connection::{calls::Connection, error::CallError, responses::Inspection, timeouts::Step},
     model::text::sanitize,
 };
 
-/// For the binary to go over.
-const UPLOAD: Duration = Duration::from_secs(60);
-
-/// For a short program to end.
-const PROGRAM: Duration = Duration::from_secs(20);
+const COPY: Step = Step::change("copying the runner into the container");
 
 /// What of a program's output is kept.
 const MOST_OUTPUT: usize = 4 << 10;
@@ -41,8 +30,6 @@ const MOST_OUTPUT: usize = 4 << 10;
 pub(in crate::engine) enum InsideError {
     #[error(transparent)]
     Call(CallError),
-    #[error("timed out after {0:?}")]
-    TooLong(Duration),
     #[error("the runner binary cannot be read: {0}")]
     Binary(#[from] io::Error),
     #[error("{0}")]
@@ -102,7 +89,9 @@ impl RunningContainer {
     pub(super) async fn processes(&self) -> Result<Vec<String>, InsideError> {
         let options = TopOptionsBuilder::new().ps_args("-eo pid,args").build();
         let docker = &self.connection.docker;
-        let told = limited(docker.top_processes(&self.container, Some(options))).await?;
+        let step = Step::query("listing processes");
+        let call = docker.top_processes(&self.container, Some(options));
+        let told = self.connection.call(step, call).await?;
         let rows = told.processes.unwrap_or_default();
         let lines: Vec<_> = rows
             .into_iter()
@@ -140,7 +129,10 @@ impl RunningContainer {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         let docker = &self.connection.docker;
         let parts = docker.download_from_container(&self.container, Some(options));
-        let first = within(PROGRAM, archive::first(parts, most)).await?;
+        let first = self
+            .connection
+            .call(Step::inside("reading a file"), archive::first(parts, most))
+            .await?;
         first.ok_or_else(|| InsideError::Failed(format!("{path} is not a file")))
     }
 
@@ -154,22 +146,23 @@ impl RunningContainer {
         program: &Path,
     ) -> Result<(), InsideError> {
         let options = UploadToContainerOptionsBuilder::new().path(under).build();
-        let docker = self.connection.docker.clone().with_timeout(UPLOAD);
         let body = body_try_stream(upload.finish(name, program).await?);
-        within(
-            UPLOAD,
-            docker.upload_to_container(&self.container, Some(options), body),
-        )
-        .await
+        let request = self
+            .connection
+            .docker
+            .upload_to_container(&self.container, Some(options), body);
+        Ok(self.connection.call(COPY, request).await?)
     }
 
     /// Runs a program to its end and gives its output.
     pub(in crate::engine) async fn run(&self, run: Run<'_>) -> Result<String, InsideError> {
         let id = self.create(run, Attached::Output).await?;
         let (output, _) = self.attach(&id).await?;
-        let said = timeout(PROGRAM, collect(output))
-            .await
-            .map_err(|_| InsideError::TooLong(PROGRAM))?;
+        let output = async { Ok::<_, CallError>(collect(output).await) };
+        let said = self
+            .connection
+            .call(Step::inside("running a program"), output)
+            .await?;
         self.ended(&id, said).await
     }
 
@@ -188,13 +181,11 @@ impl RunningContainer {
         let both = async {
             tokio::select! {
                 // It has ended already, and takes nothing any more.
-                said = &mut said => (said, Ok(())),
-                sent = send => (said.await, sent),
+                said = &mut said => Ok::<_, CallError>((said, Ok(()))),
+                sent = send => Ok((said.await, sent)),
             }
         };
-        let (said, sent) = timeout(UPLOAD, both)
-            .await
-            .map_err(|_| InsideError::TooLong(UPLOAD))?;
+        let (said, sent) = self.connection.call(COPY, both).await?;
         // What it says of a failure is worth more than that nobody took its input.
         let said = self.ended(&id, said).await?;
         sent?;
@@ -209,7 +200,9 @@ impl RunningContainer {
             detach: true,
             ..StartExecOptions::default()
         };
-        match limited(self.connection.docker.start_exec(&id, Some(options))).await {
+        let step = Step::inside("starting a program");
+        let call = self.connection.docker.start_exec(&id, Some(options));
+        match self.connection.call(step, call).await {
             Ok(_) => Ok(Some(id)),
             Err(error) if error.is_unknown() => Ok(None),
             Err(error) => Err(error.into()),
@@ -218,7 +211,9 @@ impl RunningContainer {
 
     /// How a started program is.
     pub(in crate::engine) async fn look(&self, id: &str) -> Result<ExecInspectResponse, CallError> {
-        limited(self.connection.docker.inspect_exec(id)).await
+        let step = Step::query("inspecting a program");
+        let call = self.connection.docker.inspect_exec(id);
+        self.connection.call(step, call).await
     }
 
     async fn create(&self, run: Run<'_>, attached: Attached) -> Result<String, InsideError> {
@@ -231,12 +226,16 @@ impl RunningContainer {
             cmd: Some(run.command.to_vec()),
             ..CreateExecOptions::default()
         };
-        let made = limited(self.connection.docker.create_exec(&self.container, options)).await?;
+        let step = Step::query("preparing a program");
+        let call = self.connection.docker.create_exec(&self.container, options);
+        let made = self.connection.call(step, call).await?;
         Ok(made.id)
     }
 
     async fn attach(&self, id: &str) -> Result<(Output, Input), InsideError> {
-        match limited(self.connection.docker.start_exec(id, None::<StartExecOptions>)).await? {
+        let step = Step::inside("starting a program");
+        let call = self.connection.docker.start_exec(id, None::<StartExecOptions>);
+        match self.connection.call(step, call).await? {
             StartExecResults::Attached { output, input } => Ok((output, input)),
             StartExecResults::Detached => Err(InsideError::Failed("the engine returned no output".into())),
         }
@@ -291,14 +290,4 @@ async fn collect(mut output: Output) -> String {
     }
     said.truncate(MOST_OUTPUT);
     String::from_utf8_lossy(&said).into_owned()
-}
-
-async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, bollard::errors::Error>>,
-) -> Result<T, InsideError> {
-    let answer = timeout(limit, call)
-        .await
-        .map_err(|_| InsideError::TooLong(limit))?;
-    answer.map_err(|error| CallError::from(error).into())
 }

@@ -5,6 +5,7 @@ pub(super) mod archive;
 pub(super) mod holder;
 pub(super) mod inside;
 mod install_dir;
+pub(super) mod pending_proofs;
 pub(super) mod program;
 pub(super) mod proof;
 mod resident;

@@ -11,12 +11,17 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
-use tokio::time::timeout;
+use futures::FutureExt as _;
+use tokio::{sync::Semaphore, time::timeout};
 
-use super::inside::{InsideError, Run, RunningContainer};
+use super::{
+    inside::{InsideError, Run, RunningContainer},
+    pending_proofs::Claim,
+};
 use crate::{
     engine::{
         Endpoint, EngineAccess,
@@ -29,8 +34,11 @@ use crate::{
     model::session::EngineProof,
 };
 
-/// For all of it.
-const LOOK: Duration = Duration::from_secs(10);
+/// The time limit of a whole verification on an engine that responds.
+pub(super) const PROOF_LIMIT: Duration = Duration::from_secs(120);
+
+/// After this time a verification frees its slot, so that a slow engine does not hold up the others.
+const TURN: Duration = Duration::from_secs(10);
 
 /// Directories above a file, each of which the engine is asked about.
 const MOST_STEPS: usize = 32;
@@ -66,14 +74,29 @@ impl EngineAccess {
         container: &str,
         proof: &EngineProof,
     ) -> Result<(), ProofError> {
-        let looking = async {
-            // It is never closed.
-            let _place = self.proofs.acquire().await;
-            find(endpoint, container, proof).await
+        let claim = Claim {
+            endpoint: endpoint.clone(),
+            container: container.to_owned(),
+            proof: proof.clone(),
         };
-        let late = |_| ProofError::Unknown(format!("the engine did not respond within {LOOK:?}"));
-        timeout(LOOK, looking).await.map_err(late)?
+        let verification = verify(claim.clone(), self.proofs.clone()).boxed();
+        self.pending_proofs.run(&claim, verification).await
     }
+}
+
+async fn verify(claim: Claim, slots: Arc<Semaphore>) -> Result<(), ProofError> {
+    let verification = async {
+        // It is never closed.
+        let slot = slots.acquire().await;
+        let mut finding = Box::pin(find(&claim.endpoint, &claim.container, &claim.proof));
+        if let Ok(verdict) = timeout(TURN, &mut finding).await {
+            return verdict;
+        }
+        drop(slot);
+        finding.await
+    };
+    let late = |_| ProofError::Unknown(format!("the runner's proof was not read within {PROOF_LIMIT:?}"));
+    timeout(PROOF_LIMIT, verification).await.map_err(late)?
 }
 
 async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Result<(), ProofError> {
@@ -104,7 +127,6 @@ async fn find(endpoint: &Endpoint, container: &str, proof: &EngineProof) -> Resu
         Ok(text) if text == proof.text().as_bytes() => Ok(()),
         Ok(_) => Err(ProofError::Missing("the directory belongs to another runner")),
         Err(InsideError::Call(error)) if !error.is_not_found() => Err(error.into()),
-        Err(InsideError::TooLong(after)) => Err(ProofError::Unknown(format!("timed out after {after:?}"))),
         Err(_) => Err(ProofError::Missing("the directory is missing or unreadable")),
     }
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     destinations::Destinations,
-    engine::last_poll::Note,
+    engine::{adoption::pending_proofs::PendingProofs, last_poll::Note},
     model::{ContainerId, Engine, EngineId, EngineUrl, ManagerId},
 };
 
@@ -42,6 +42,7 @@ pub struct EngineAccess {
     relay: Option<(ManagerId, Arc<dyn Relay>)>,
     pub(in crate::engine) calls: Arc<Calls>,
     pub(in crate::engine) proofs: Arc<Semaphore>,
+    pub(in crate::engine) pending_proofs: Arc<PendingProofs>,
 }
 
 impl EngineAccess {
@@ -55,6 +56,7 @@ impl EngineAccess {
             relay: None,
             calls: Arc::default(),
             proofs: Arc::new(Semaphore::new(PROOFS)),
+            pending_proofs: Arc::default(),
         }
     }
 

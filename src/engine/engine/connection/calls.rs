@@ -1,4 +1,4 @@
-//! Calls to one engine, each with a timeout.
+//! Calls to one engine, each with the [time limits](super::timeouts) of its step.
 //!
 //! An engine is identified by its id, not by its address: an address can be reassigned, and the same Unix socket path leads to
 //! a different engine on each machine. An engine with another id is asked only for its identity.
@@ -6,18 +6,27 @@
 use std::{
     future::Future,
     path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
 use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker};
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::{
+    FutureExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream, StreamExt as _},
+};
 use serde_json::json;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{
     error::{CallError, ResponseTooLarge},
     query::{self, escaped},
     responses::{Event, Image, Info, Inspection, Network, Summary, Version},
+    timeouts::{Step, Timeout},
     transport::{ANSWER, Destination, Meter},
 };
 use crate::{
@@ -28,8 +37,8 @@ use crate::{
     model::{Labels, ObservedContainer, Timestamp},
 };
 
-/// The longest an engine may take to answer a call in full.
-pub(super) const CALL: Duration = Duration::from_secs(5);
+/// The first API version that reports the origin of an image.
+const IDENTITY_API: (usize, usize) = (1, 53);
 
 /// Events of so long ago are asked for, too: nobody may have listened. It is the engine's clock that counts; one that
 /// differs makes them more or fewer.
@@ -63,10 +72,26 @@ pub(in crate::engine) fn count_labels(
     Ok(())
 }
 
-pub(in crate::engine) async fn limited<T>(
-    call: impl Future<Output = Result<T, bollard::errors::Error>>,
+fn expiry(way: &Destination, step: Step) -> BoxFuture<'static, Timeout> {
+    let way = way.clone();
+    let ping = move || -> BoxFuture<'static, bool> {
+        let way = way.clone();
+        async move { query::responds(&way).await }.boxed()
+    };
+    step.expiry(ping).boxed()
+}
+
+async fn limited<T, E: Into<CallError>>(
+    way: &Destination,
+    step: Step,
+    call: impl Future<Output = Result<T, E>>,
 ) -> Result<T, CallError> {
-    Ok(timeout(CALL, call).await.map_err(|_| CallError::TimedOut)??)
+    tokio::select! {
+        // If this manager was stalled itself, a response that has arrived meanwhile still counts.
+        biased;
+        result = call => result.map_err(Into::into),
+        timeout = expiry(way, step) => Err(CallError::TimedOut(timeout)),
+    }
 }
 
 /// A connection to one engine, at an API version that both sides speak.
@@ -75,6 +100,11 @@ pub(in crate::engine) struct Connection {
     way: Destination,
     /// The engine's own id, if it is known to have one.
     own_id: Option<String>,
+    /// The engine's newest API version.
+    api: (usize, usize),
+    /// Whether the latest call has failed with a transient error.
+    interrupted: Arc<AtomicBool>,
+    /// Its requests must go through [`Self::call`].
     pub(in crate::engine) docker: Docker,
 }
 
@@ -110,16 +140,27 @@ impl Connection {
             };
             through.clone().send(Meter::new(most), request)
         };
+        let api = api_version(&way).await?;
+        let (major_version, minor_version) = api.min((
+            API_DEFAULT_VERSION.major_version,
+            API_DEFAULT_VERSION.minor_version,
+        ));
         // The address only makes addresses whole; `Destination` knows where requests go.
         let docker = Docker::connect_with_custom_transport(
             send,
             Some("http://engine"),
-            CALL.as_secs(),
-            &spoken(&way).await?,
+            // The limit of a step always comes first.
+            2 * Step::LONGEST.as_secs(),
+            &ClientVersion {
+                major_version,
+                minor_version,
+            },
         )?;
         let connection = Self {
             way,
             own_id: own_id.cloned(),
+            api,
+            interrupted: Arc::default(),
             docker,
         };
         connection.check().await?;
@@ -147,7 +188,10 @@ impl Connection {
 
     /// Which engine the one that answers says it is.
     async fn says(&self) -> Result<Option<String>, CallError> {
-        let id = match self.answer::<Info>("/info", ABOUT).await {
+        let id = match self
+            .answer::<Info>("reading the engine's id", "/info", ABOUT)
+            .await
+        {
             Ok(info) => info.id,
             // What stands in front of an engine may not let everything through.
             Err(error) if error.status().is_some_and(|status| (400..500).contains(&status)) => None,
@@ -158,8 +202,31 @@ impl Connection {
         Ok(id.filter(plain))
     }
 
-    async fn answer<T: serde::de::DeserializeOwned>(&self, target: &str, most: u64) -> Result<T, CallError> {
-        query::answer(&self.way, &self.versioned(target), most).await
+    /// Runs a request within the time limits of its step.
+    pub(in crate::engine) async fn call<T, E: Into<CallError>>(
+        &self,
+        step: Step,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, CallError> {
+        let result = limited(&self.way, step, Box::pin(request)).await;
+        let is_transient = result.as_ref().is_err_and(CallError::is_transient);
+        self.interrupted.store(is_transient, Ordering::Relaxed);
+        result
+    }
+
+    pub(in crate::engine) fn was_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::Relaxed)
+    }
+
+    async fn answer<T: serde::de::DeserializeOwned>(
+        &self,
+        action: &'static str,
+        target: &str,
+        most: u64,
+    ) -> Result<T, CallError> {
+        let target = self.versioned(target);
+        self.call(Step::query(action), query::answer(&self.way, &target, most))
+            .await
     }
 
     fn versioned(&self, target: &str) -> String {
@@ -208,7 +275,11 @@ impl Connection {
     ) -> Result<(), CallError> {
         let filters = escaped(&filters.to_string());
         let target = self.versioned(&format!("/containers/json?all=true&filters={filters}"));
-        query::each(&self.way, &target, MOST, take).await
+        self.call(
+            Step::query("listing containers"),
+            query::each(&self.way, &target, MOST, take),
+        )
+        .await
     }
 
     /// Whether this container is the only one, running or not, that has a volume. An engine that does not
@@ -255,7 +326,8 @@ impl Connection {
         const DIRECTORY: u32 = 1 << 31;
         let (container, path) = (escaped(container), escaped(path));
         let target = self.versioned(&format!("/containers/{container}/archive?path={path}"));
-        Ok(query::stat(&self.way, &target).await?.mode & DIRECTORY != 0)
+        let stat = self.call(Step::query("inspecting a path"), query::stat(&self.way, &target));
+        Ok(stat.await?.mode & DIRECTORY != 0)
     }
 
     /// Has `take` take each network.
@@ -263,7 +335,12 @@ impl Connection {
         &self,
         take: impl FnMut(Network) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
-        query::each(&self.way, &self.versioned("/networks"), MOST, take).await
+        let target = self.versioned("/networks");
+        self.call(
+            Step::query("listing networks"),
+            query::each(&self.way, &target, MOST, take),
+        )
+        .await
     }
 
     /// Passes each image to `take`.
@@ -271,44 +348,46 @@ impl Connection {
         &self,
         take: impl FnMut(Image) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
-        query::each(&self.way, &self.versioned("/images/json"), MOST, take).await
+        let target = self.versioned("/images/json");
+        self.call(
+            Step::query("listing images"),
+            query::each(&self.way, &target, MOST, take),
+        )
+        .await
     }
 
     /// How long an engine takes to answer nothing at all.
     pub(in crate::engine) async fn ping(&self) -> Result<Duration, CallError> {
         let began = Instant::now();
-        limited(self.docker.ping()).await?;
+        self.call(Step::query("waiting for a ping"), self.docker.ping())
+            .await?;
         Ok(began.elapsed())
     }
 
     pub(in crate::engine) async fn inspect(&self, container: &str) -> Result<Inspection, CallError> {
-        self.answer(&format!("/containers/{}/json", escaped(container)), ANSWER)
-            .await
+        let target = format!("/containers/{}/json", escaped(container));
+        self.answer("inspecting a container", &target, ANSWER).await
     }
 
     pub(in crate::engine) async fn inspect_image(&self, image: &str) -> Result<Image, CallError> {
-        self.answer(&format!("/images/{}/json", escaped(image)), ANSWER)
-            .await
+        let (major, minor) = self.api.min(IDENTITY_API);
+        let target = format!("/v{major}.{minor}/images/{}/json", escaped(image));
+        self.call(
+            Step::query("inspecting an image"),
+            query::answer(&self.way, &target, ANSWER),
+        )
+        .await
     }
 }
 
-/// The API version that both sides speak.
-async fn spoken(way: &Destination) -> Result<ClientVersion, CallError> {
-    let told: Version = query::answer(way, "/version", ABOUT).await?;
+/// The engine's newest API version.
+async fn api_version(way: &Destination) -> Result<(usize, usize), CallError> {
+    let step = Step::query("reading the engine's version");
+    let told: Version = limited(way, step, query::answer(way, "/version", ABOUT)).await?;
     let told = told.api_version.unwrap_or_default();
     let numbers = told.split_once('.').and_then(|(major, minor)| {
         let (major, minor) = (major.parse().ok()?, minor.parse().ok()?);
         Some((major, minor))
     });
-    let theirs =
-        numbers.ok_or_else(|| CallError::Nonsense("the response has no valid API version".into()))?;
-    let ours = (
-        API_DEFAULT_VERSION.major_version,
-        API_DEFAULT_VERSION.minor_version,
-    );
-    let (major_version, minor_version) = theirs.min(ours);
-    Ok(ClientVersion {
-        major_version,
-        minor_version,
-    })
+    numbers.ok_or_else(|| CallError::Nonsense("the response has no valid API version".into()))
 }

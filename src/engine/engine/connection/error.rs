@@ -8,7 +8,7 @@ use std::{error::Error, io};
 
 use bollard::errors::Error as Bollard;
 
-use super::calls::CALL;
+use super::timeouts::Timeout;
 use crate::{
     destinations::DialError,
     model::{ManagerId, error_chain, text::sanitize},
@@ -73,8 +73,8 @@ pub(in crate::engine) enum ResponseTooLarge {
 pub(in crate::engine) enum CallError {
     #[error(transparent)]
     NotSent(NotSent),
-    #[error("the engine did not respond within {CALL:?}")]
-    TimedOut,
+    #[error("{0}")]
+    TimedOut(Timeout),
     #[error("the engine returned an error; see this manager's log")]
     Refused { status: u16, words: String },
     #[error("the connection closed before the engine responded")]
@@ -99,8 +99,11 @@ impl From<Bollard> for CallError {
             return Self::Excess(excess);
         }
         match error {
-            // bollard's own limit, for the head of the answer only.
-            Bollard::RequestTimeoutError => Self::TimedOut,
+            // Once a pull or a load has begun, the engine reports an error inside the body of its 200.
+            Bollard::DockerStreamError { error } => Self::Refused {
+                status: 200,
+                words: error,
+            },
             Bollard::DockerResponseServerError { status_code, message } => Self::Refused {
                 status: status_code,
                 words: message,
@@ -158,6 +161,32 @@ impl CallError {
             Some(status) => matches!(status, 502 | 504),
             None => !matches!(self, Self::NotSent(_) | Self::Another { .. }),
         }
+    }
+
+    /// Whether the engine, or a proxy in front of it, was unavailable. The same call may then succeed a moment later.
+    pub(in crate::engine) fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NotSent(_) | Self::Broken(_) | Self::TimedOut(Timeout::Silent(_))
+        ) || matches!(self.status(), Some(429 | 502..=504))
+    }
+
+    /// Whether the engine has no disk space for the call.
+    pub(in crate::engine) fn is_full(&self) -> bool {
+        let Self::Refused { words, .. } = self else {
+            return false;
+        };
+        let words = words.to_lowercase();
+        words.contains("no space left") || words.contains("disk quota exceeded")
+    }
+
+    /// Whether an authorization plugin or a proxy has denied the call. The engine itself also uses 403, for conflicts.
+    pub(in crate::engine) fn is_denied(&self) -> bool {
+        let Self::Refused { status, words } = self else {
+            return false;
+        };
+        *status == 401
+            || *status == 403 && (words.contains("authorization denied") || words.contains("Forbidden"))
     }
 
     /// What the engine answered, if it did.

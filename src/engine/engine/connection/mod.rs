@@ -7,4 +7,5 @@ pub(super) mod error;
 mod query;
 pub(super) mod responses;
 mod streaming;
+pub(super) mod timeouts;
 pub(super) mod transport;

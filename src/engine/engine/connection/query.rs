@@ -10,10 +10,8 @@ use data_encoding::BASE64;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use hyper::{Method, Request, Response, body::Incoming};
 use serde::{Deserialize, de::DeserializeOwned};
-use tokio::time::timeout;
 
 use super::{
-    calls::CALL,
     error::{CallError, ResponseTooLarge},
     responses::{Event, FileStat},
     streaming::{Body, Element, Pieces},
@@ -53,28 +51,22 @@ pub(in crate::engine) async fn answer<T: DeserializeOwned>(
     target: &str,
     most: u64,
 ) -> Result<T, CallError> {
-    let asking = async {
-        let mut body = Body::of(get(way, target, Meter::new(most)).await?);
-        let mut answer = Vec::new();
-        while let Some(part) = body.next().await {
-            answer.extend_from_slice(&part?);
-        }
-        Ok(serde_json::from_slice(&answer)?)
-    };
-    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+    let mut body = Body::of(get(way, target, Meter::new(most)).await?);
+    let mut answer = Vec::new();
+    while let Some(part) = body.next().await {
+        answer.extend_from_slice(&part?);
+    }
+    Ok(serde_json::from_slice(&answer)?)
 }
 
 /// Asks what is at a path in a container, which the head of the answer says.
 pub(super) async fn stat(way: &Destination, target: &str) -> Result<FileStat, CallError> {
-    let asking = async {
-        let response = send(way, Method::HEAD, target, Meter::new(ANSWER)).await?;
-        let told = response.headers().get("x-docker-container-path-stat");
-        let told = told.and_then(|told| BASE64.decode(told.as_bytes()).ok());
-        let told =
-            told.ok_or_else(|| CallError::Nonsense("the response has no valid path stat header".into()))?;
-        Ok(serde_json::from_slice(&told)?)
-    };
-    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+    let response = send(way, Method::HEAD, target, Meter::new(ANSWER)).await?;
+    let told = response.headers().get("x-docker-container-path-stat");
+    let told = told.and_then(|told| BASE64.decode(told.as_bytes()).ok());
+    let told =
+        told.ok_or_else(|| CallError::Nonsense("the response has no valid path stat header".into()))?;
+    Ok(serde_json::from_slice(&told)?)
 }
 
 /// Asks for a list and has `take` take each of its elements, of which there may be so many, until it refuses one.
@@ -84,34 +76,31 @@ pub(in crate::engine) async fn each<T: DeserializeOwned>(
     most: usize,
     mut take: impl FnMut(T) -> Result<(), ResponseTooLarge>,
 ) -> Result<(), CallError> {
-    let asking = async {
-        let mut pieces = Pieces::of(get(way, target, Meter::new(LIST)).await?);
-        let no_list = || CallError::Nonsense("the response is not a list, or is truncated".into());
-        let (before, _) = pieces.up_to(|byte| byte == b'[').await?.ok_or_else(no_list)?;
-        if !is_blank(&before) {
-            return Err(no_list());
+    let mut pieces = Pieces::of(get(way, target, Meter::new(LIST)).await?);
+    let no_list = || CallError::Nonsense("the response is not a list, or is truncated".into());
+    let (before, _) = pieces.up_to(|byte| byte == b'[').await?.ok_or_else(no_list)?;
+    if !is_blank(&before) {
+        return Err(no_list());
+    }
+    for count in 0.. {
+        let mut element = Element::default();
+        let (text, end) = pieces
+            .up_to(|byte| element.ends(byte))
+            .await?
+            .ok_or_else(no_list)?;
+        let last = end == b']';
+        if last && count == 0 && is_blank(&text) {
+            break;
         }
-        for count in 0.. {
-            let mut element = Element::default();
-            let (text, end) = pieces
-                .up_to(|byte| element.ends(byte))
-                .await?
-                .ok_or_else(no_list)?;
-            let last = end == b']';
-            if last && count == 0 && is_blank(&text) {
-                break;
-            }
-            if count == most {
-                return Err(ResponseTooLarge::Things(most).into());
-            }
-            take(serde_json::from_slice(&text)?)?;
-            if last {
-                break;
-            }
+        if count == most {
+            return Err(ResponseTooLarge::Things(most).into());
         }
-        Ok(())
-    };
-    timeout(CALL, asking).await.map_err(|_| CallError::TimedOut)?
+        take(serde_json::from_slice(&text)?)?;
+        if last {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn is_blank(text: &[u8]) -> bool {
@@ -146,6 +135,14 @@ fn lines(pieces: Pieces, meter: Meter) -> impl futures::Stream<Item = Result<Eve
         meter.refill();
         Some((line, (pieces, meter)))
     })
+}
+
+/// Whether the engine responds. A proxy may deny a ping, and reports an unreachable engine with a server error.
+pub(super) async fn responds(way: &Destination) -> bool {
+    match get(way, "/_ping", Meter::new(ANSWER)).await {
+        Ok(_) => true,
+        Err(error) => error.status().is_some_and(|status| status < 500),
+    }
 }
 
 async fn get(way: &Destination, target: &str, meter: Meter) -> Result<Response<Incoming>, CallError> {

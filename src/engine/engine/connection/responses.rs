@@ -227,6 +227,32 @@ pub(in crate::engine) struct Image {
     #[serde(deserialize_with = "few")]
     pub repo_tags: Option<Vec<String>>,
     pub config: Option<ImageConfig>,
+    /// The time of its build, in RFC 3339. A list has a number instead, which is ignored.
+    #[serde(deserialize_with = "text")]
+    pub created: Option<String>,
+    pub identity: Option<Identity>,
+}
+
+fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let raw = Box::<serde_json::value::RawValue>::deserialize(from)?;
+    Ok(serde_json::from_str(raw.get()).ok())
+}
+
+/// The origin of an image: <https://docs.docker.com/reference/api/engine/version/v1.57/schemas/Identity/>.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct Identity {
+    #[serde(deserialize_with = "few")]
+    pub build: Option<Vec<IgnoredAny>>,
+    #[serde(deserialize_with = "few")]
+    pub pull: Option<Vec<PullIdentity>>,
+}
+
+/// A repository that an image was pulled from or pushed to.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(in crate::engine) struct PullIdentity {
+    pub repository: String,
 }
 
 /// The default command and the volumes of an image.

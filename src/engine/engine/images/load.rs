@@ -9,7 +9,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use bollard::{body_try_stream, errors::Error as Bollard, query_parameters::ImportImageOptionsBuilder};
@@ -20,19 +19,16 @@ use futures::{
 };
 use serde_json::json;
 use tar::{EntryType, Header};
-use tokio::{sync::Mutex, time::timeout};
+use tokio::sync::Mutex;
 
 use super::Mark;
 use crate::{
     engine::{
-        connection::error::CallError,
+        connection::{error::CallError, timeouts::Step},
         pools::{PoolEngine, PoolError},
     },
-    model::{BlobId, UPLOAD_REGISTRY, error_chain, text::sanitize},
+    model::{BlobId, UPLOAD_REGISTRY, error_chain},
 };
-
-/// The time limit for loading one image.
-const LOAD: Duration = Duration::from_secs(1800);
 
 const BLOCK: u64 = 512;
 
@@ -68,37 +64,44 @@ impl PoolEngine {
             tracing::warn!(error = error_chain(error), "cannot read an uploaded image");
             noted.store(true, Ordering::Relaxed);
         });
-        let docker = self.connection.docker.clone().with_timeout(LOAD);
+        let docker = &self.connection.docker;
         let options = ImportImageOptionsBuilder::new().quiet(true).build();
-        let progress = docker.import_image(options, body_try_stream(body), None);
-        match timeout(LOAD, progress.try_for_each(async |_| Ok(()))).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) if is_lost.load(Ordering::Relaxed) => return Err(PoolError::UploadLost),
-            Ok(Err(error)) => return Err(load_error(error)),
-            Err(_) => {
-                let why = "the uploaded image was not loaded within 30 minutes";
-                return Err(PoolError::Engine(why.into()));
+        let mut progress = docker.import_image(options, body_try_stream(body), None).boxed();
+        let loading = async {
+            while let Some(line) = progress.try_next().await? {
+                // The containerd image store reports this as ordinary output, and keeps the unusable image.
+                if let Some(error) = line.stream.filter(|text| text.contains("Error unpacking image")) {
+                    return Err(Bollard::DockerStreamError { error });
+                }
             }
+            Ok(())
+        };
+        if let Err(error) = self
+            .connection
+            .call(Step::transfer("loading the uploaded image"), loading)
+            .await
+        {
+            if is_lost.load(Ordering::Relaxed) {
+                return Err(PoolError::UploadLost);
+            }
+            if error.status() == Some(200)
+                && let Some(mark) = Mark::parse(&reference)
+            {
+                self.remove_mark(&mark).await?;
+            }
+            return Err(load_error(error));
         }
         let found = self.find(&reference).await?;
         found.map(|_| reference).ok_or(PoolError::UploadDamaged)
     }
 }
 
-fn load_error(error: Bollard) -> PoolError {
-    let words = match error {
-        Bollard::DockerStreamError { error } => error,
-        error => match CallError::from(error) {
-            CallError::Refused { words, .. } => words,
-            other => return other.into(),
-        },
-    };
-    tracing::warn!(detail = sanitize(&words, 500), "cannot load an uploaded image");
-    if words.contains("no space left") {
-        PoolError::Full
-    } else {
-        PoolError::UploadDamaged
+fn load_error(error: CallError) -> PoolError {
+    if error.status().is_none() || error.is_full() || error.is_transient() || error.is_denied() {
+        return error.into();
     }
+    tracing::warn!(detail = error.detail(), "cannot load an uploaded image");
+    PoolError::UploadDamaged
 }
 
 /// The archive that `docker save` would write for one image with one tag.

@@ -1,25 +1,39 @@
 //! The images of pools on an engine: resolves tags, pulls and loads images, and removes them again.
 //!
-//! An image that a cluster brings gets a *mark*: a tag with the cluster's id and the image's digest. Quorate creates and removes
+//! An image that a cluster uses gets a *mark*: a tag with the cluster's id and the image's digest. Quorate creates and removes
 //! no other tag, and the engine deletes an image only together with its last one. So an image that somebody else has built,
-//! pulled or tagged stays.
+//! pulled or tagged stays for as long as it has a name of theirs.
 
+mod keep;
 mod load;
 mod pull;
+mod resolve;
 #[cfg(test)]
 mod tests;
 mod unused;
 
-use bollard::query_parameters::RemoveImageOptionsBuilder;
+use bollard::query_parameters::{RemoveImageOptionsBuilder, TagImageOptionsBuilder};
 
 pub use self::pull::PullFailure;
 #[doc(hidden)]
-pub use self::{load::ImageFile, unused::UnusedUploads};
-use super::pools::{PoolEngine, PoolError, changed};
+pub use self::{keep::digest_in, load::ImageFile, unused::UnusedUploads};
+use super::{
+    connection::{error::CallError, responses::Image, timeouts::Step},
+    pools::{PoolEngine, PoolError},
+};
 use crate::model::BlobId;
 
 /// The start of the tag of every cluster's marks.
 const MARK_PREFIX: &str = "quorate-";
+
+/// An image's name as an engine writes it: without the default registry and its default namespace.
+fn familiar(name: &str) -> &str {
+    let short = name
+        .strip_prefix("docker.io/")
+        .or(name.strip_prefix("index.docker.io/"));
+    let name = short.unwrap_or(name);
+    name.strip_prefix("library/").unwrap_or(name)
+}
 
 /// A tag that a cluster has put on an image.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,6 +48,15 @@ pub struct Mark {
 impl Mark {
     fn tag(cluster: &str, digest: BlobId) -> String {
         format!("{MARK_PREFIX}{cluster}-{digest}")
+    }
+
+    /// An image's marks, of any cluster.
+    fn all_of(image: &Image) -> impl Iterator<Item = Self> {
+        image
+            .repo_tags
+            .iter()
+            .flatten()
+            .filter_map(|tag| Self::parse(tag))
     }
 
     fn parse(reference: &str) -> Option<Self> {
@@ -63,11 +86,14 @@ impl PoolEngine {
     /// This cluster's marks.
     #[doc(hidden)]
     pub async fn marks(&self) -> Result<Vec<Mark>, PoolError> {
+        Ok(self.list_marks().await?)
+    }
+
+    async fn list_marks(&self) -> Result<Vec<Mark>, CallError> {
         let mut marks = Vec::new();
         let listed = self.connection.images(|image| {
-            let tags = image.repo_tags.into_iter().flatten();
-            let all = tags.filter_map(|tag| Mark::parse(&tag));
-            // An image has one for each repository that it was pulled from.
+            let all = Mark::all_of(&image);
+            // An image has one for each name that it is used by.
             marks.extend(all.filter(|mark| mark.cluster == self.cluster).take(8));
             Ok(())
         });
@@ -75,12 +101,25 @@ impl PoolEngine {
         Ok(marks)
     }
 
+    async fn add_mark(&self, image: &str, repository: &str, digest: BlobId) -> Result<(), CallError> {
+        let options = TagImageOptionsBuilder::new()
+            .repo(repository)
+            .tag(&Mark::tag(&self.cluster, digest))
+            .build();
+        let request = self.connection.docker.tag_image(image, Some(options));
+        self.connection
+            .call(Step::change("tagging an image"), request)
+            .await
+    }
+
     /// Removes a mark, and with it an image that has no other tag. The engine refuses while a container uses that image.
     async fn remove_mark(&self, mark: &Mark) -> Result<(), PoolError> {
         // The parents of an image that was also built on this engine are its builder's cache.
         let options = RemoveImageOptionsBuilder::new().noprune(true).build();
         let docker = &self.connection.docker;
-        match changed(docker.remove_image(&mark.reference, Some(options), None)).await {
+        let step = Step::change("removing an image");
+        let call = docker.remove_image(&mark.reference, Some(options), None);
+        match self.connection.call(step, call).await {
             Ok(_) => tracing::info!(image = mark.reference, "removed an unused image"),
             Err(error) if matches!(error.status(), Some(404 | 409)) => {}
             Err(error) => return Err(error.into()),

@@ -1,32 +1,32 @@
-//! Resolves tags to digests, and pulls images. The engine talks to the registry; a manager never does.
+//! Pulls images, and explains a registry's refusals. The engine talks to the registry; a manager never does.
 
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
+    time::Duration,
+};
 
 use bollard::{
-    auth::DockerCredentials,
-    errors::Error as Bollard,
-    query_parameters::{CreateImageOptionsBuilder, TagImageOptionsBuilder},
+    auth::DockerCredentials, errors::Error as Bollard, models::CreateImageInfo,
+    query_parameters::CreateImageOptionsBuilder,
 };
-use futures::TryStreamExt as _;
-use tokio::time::timeout;
+use futures::{StreamExt as _, stream::BoxStream};
+use tokio::time::{Instant, timeout_at};
 
-use super::Mark;
+use super::digest_in;
 use crate::{
     engine::{
-        connection::{error::CallError, responses::Image},
-        pools::{PoolEngine, PoolError, RegistryLogin, changed},
+        connection::{error::CallError, responses::Image, timeouts::Step},
+        pools::{PoolEngine, PoolError, RegistryLogin},
     },
-    model::{repository, sha256_of, text::sanitize},
+    model::{UPLOAD_REGISTRY, registry_of, repository, sha256_of, text::sanitize},
 };
 
-/// The time limit of a pull. The engine keeps the layers that have arrived for the next attempt.
-const PULL: Duration = Duration::from_secs(600);
+/// How long a pull may make no progress. The engine keeps the layers that have arrived for the next attempt.
+const STALL: Duration = Duration::from_secs(600);
 
-/// The time limit of a registry while a deploy waits. Clients allow 5 s for the whole request.
-const RESOLVE: Duration = Duration::from_millis(3500);
-
-/// The same while only a pool waits.
-const RESOLVE_FOR_POOL: Duration = Duration::from_secs(30);
+/// The most layers whose progress is tracked.
+const MAX_LAYERS: usize = 1_024;
 
 /// Why a pull failed. The engine's own text goes only to the manager's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -51,16 +51,23 @@ pub enum PullFailure {
     /// A checksum does not match.
     #[error("a layer in the registry is damaged: push the image again")]
     Damaged,
-    /// It did not finish in time.
-    #[error("the pull did not finish within 10 minutes; it continues with the layers that have arrived")]
+    /// It has stalled.
+    #[error("the pull made no progress for 10 minutes; it continues with the layers that have arrived")]
     Slow,
     /// Any other cause.
     #[error("the leader's log has the engine's error")]
     Other,
+    /// The registry responds with status 500, 502, 503 or 504.
+    #[error("the registry reports a server error: wait, or check its status")]
+    ServerError,
 }
 
 /// The phrases of Docker, containerd and Podman for each cause. The first match counts. `None` is an image that does not exist.
-const CAUSES: [(&str, Option<PullFailure>); 7] = [
+const CAUSES: [(&str, Option<PullFailure>); 9] = [
+    (
+        "500 internal server|502 bad gateway|service unavailable|504 gateway time",
+        Some(PullFailure::ServerError),
+    ),
     (
         "toomanyrequests|too many requests|rate limit",
         Some(PullFailure::RateLimit),
@@ -73,13 +80,15 @@ const CAUSES: [(&str, Option<PullFailure>); 7] = [
         "verification failed|unexpected commit digest|digest did not match",
         Some(PullFailure::Damaged),
     ),
+    // containerd adds that the repository may not exist.
+    ("no basic auth credentials", Some(PullFailure::Login)),
     // Docker Hub does not tell a private repository from a missing one.
     (
         "does not exist|manifest unknown|not found|no such repository",
         None,
     ),
     (
-        "unauthorized|no basic auth credentials|authentication required|denied|forbidden",
+        "unauthorized|authentication required|denied|forbidden",
         Some(PullFailure::Login),
     ),
     (
@@ -92,20 +101,15 @@ const CAUSES: [(&str, Option<PullFailure>); 7] = [
     ),
 ];
 
-/// Once a pull has begun, the engine reports an error inside the body of its 200.
-pub(super) fn pull_error(image: &str, error: Bollard) -> PoolError {
+pub(super) fn pull_error(image: &str, error: impl Into<CallError>) -> PoolError {
+    let error: CallError = error.into();
+    let is_full = error.is_full();
     let words = match error {
-        Bollard::DockerStreamError { error } => error,
-        error => match CallError::from(error) {
-            CallError::Refused { words, .. } => words,
-            other => return other.into(),
-        },
+        CallError::Refused { words, .. } if !is_full => words,
+        other => return other.into(),
     };
     tracing::warn!(image, detail = sanitize(&words, 500), "cannot pull an image");
     let words = words.to_lowercase();
-    if words.contains("no space left") {
-        return PoolError::Full;
-    }
     let matches = |phrases: &str| phrases.split('|').any(|phrase| words.contains(phrase));
     match CAUSES.iter().find(|(phrases, _)| matches(phrases)) {
         Some((_, cause)) => cause.map_or(PoolError::NoImage, PoolError::Pull),
@@ -113,105 +117,29 @@ pub(super) fn pull_error(image: &str, error: Bollard) -> PoolError {
     }
 }
 
-/// A repository as an engine writes it: without the default registry and its default namespace.
-fn familiar(repository: &str) -> &str {
-    let name = repository.strip_prefix("docker.io/").unwrap_or(repository);
-    name.strip_prefix("library/").unwrap_or(name)
-}
-
-/// Picks the reference to pin from what an engine reports. Every other engine will pull it, so it must not name another repository.
-fn own_digest(image: &str, repo_digests: Vec<String>, id: Option<String>) -> Option<String> {
-    let is_of_repository = |pinned: &String| {
-        pinned.split_once('@').is_some_and(|(name, digest)| {
-            familiar(name) == familiar(repository(image)) && sha256_of(digest).is_some()
-        })
-    };
-    let pinned = repo_digests.into_iter().find(is_of_repository);
-    pinned.or(id.filter(|id| sha256_of(id).is_some()))
+/// Reads the progress of a pull. Returns whether it has finished, as opposed to stalled.
+pub(super) async fn follow(
+    mut progress: BoxStream<'_, Result<CreateImageInfo, Bollard>>,
+) -> Result<bool, Bollard> {
+    let (hasher, mut layers) = (RandomState::new(), HashMap::new());
+    let mut deadline = Instant::now() + STALL;
+    while let Ok(next) = timeout_at(deadline, progress.next()).await {
+        let Some(line) = next.transpose()? else {
+            return Ok(true);
+        };
+        // A line that repeats the previous state of its layer is no progress.
+        let state = hasher.hash_one((
+            line.status,
+            line.progress_detail.and_then(|detail| detail.current),
+        ));
+        if layers.len() < MAX_LAYERS && layers.insert(hasher.hash_one(line.id), state) != Some(state) {
+            deadline = Instant::now() + STALL;
+        }
+    }
+    Ok(false)
 }
 
 impl PoolEngine {
-    /// The digest of an image, which is pulled if the engine lacks it. One that came from no registry goes by its id.
-    ///
-    /// # Errors
-    /// [`PoolError`].
-    pub async fn digest(&self, image: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
-        let local = self.local_digest(image).await?;
-        let is_built_here = self.is_built_here(image, local.as_deref(), login).await?;
-        let wanted = match image.split_once('@') {
-            Some((_, digest)) => Some(digest.to_owned()),
-            None if is_built_here => None,
-            None => self.ask_registry(image, login, RESOLVE_FOR_POOL).await,
-        };
-        if let Some(digest) = wanted {
-            let pinned = format!("{}@{digest}", repository(image));
-            if self.find(&pinned).await?.is_none() {
-                self.pull_pinned(&pinned, login).await?;
-            }
-            return Ok(pinned);
-        }
-        if let Some(local) = local {
-            return Ok(local);
-        }
-        // Some engines cannot ask a registry for a digest. For the others, this finds out why the registry did not answer.
-        self.pull(image, login).await?;
-        self.local_digest(image).await?.ok_or(PoolError::NoImage)
-    }
-
-    /// The digest that a tag has now, as `sha256:HEX`. It pulls nothing. `previous` is the digest of the agent's last deploy.
-    /// The result is `None` if the engine cannot tell.
-    ///
-    /// An image that was built on the engine takes precedence over the registry, as it does for `docker run`.
-    #[doc(hidden)]
-    pub async fn resolve(
-        &self,
-        image: &str,
-        login: Option<&RegistryLogin>,
-        previous: Option<&str>,
-    ) -> Result<Option<String>, PoolError> {
-        let local = self.local_digest(image).await?;
-        if self.is_built_here(image, local.as_deref(), login).await? {
-            return Ok(local
-                .as_deref()
-                .and_then(|local| local.rsplit('@').next())
-                .map(str::to_owned));
-        }
-        if let Some(digest) = self.ask_registry(image, login, RESOLVE).await {
-            return Ok(Some(digest));
-        }
-        let local = local.as_deref().and_then(|local| local.split_once('@'));
-        let Some((_, local)) = local.filter(|(_, digest)| sha256_of(digest).is_some()) else {
-            return Ok(None);
-        };
-        // Quorate pulls by digest, so the engine's tag may be older than the image that it has brought.
-        if let Some(previous) = previous {
-            let found = self
-                .find_pinned(&format!("{}@{previous}", repository(image)))
-                .await?;
-            let is_marked = |tags: Vec<String>| tags.iter().any(|tag| Mark::parse(tag).is_some());
-            if found.is_none_or(|(_, found)| found.repo_tags.is_some_and(is_marked)) {
-                return Ok(None);
-            }
-        }
-        Ok(Some(local.to_owned()))
-    }
-
-    /// Whether the engine's image with the digest `local` came from no registry.
-    ///
-    /// The containerd image store gives every image a digest, which is also its id. Only the registry can tell there.
-    async fn is_built_here(
-        &self,
-        image: &str,
-        local: Option<&str>,
-        login: Option<&RegistryLogin>,
-    ) -> Result<bool, PoolError> {
-        let Some((pinned, (_, digest))) = local.zip(local.and_then(|local| local.split_once('@'))) else {
-            return Ok(local.is_some());
-        };
-        let id = self.find(image).await?.and_then(|found| found.id);
-        Ok(id.as_deref() == Some(digest) && self.ask_registry(pinned, login, RESOLVE).await.is_none())
-    }
-
     /// Makes sure that the engine has a pinned image, and returns a reference to it.
     #[doc(hidden)]
     pub async fn provide(&self, pinned: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
@@ -230,47 +158,34 @@ impl PoolEngine {
     }
 
     /// A local image is pinned as `name@id`, which no engine resolves once its tag has moved. So the id is tried too.
-    async fn find_pinned(&self, pinned: &str) -> Result<Option<(String, Image)>, CallError> {
+    pub(super) async fn find_pinned(&self, pinned: &str) -> Result<Option<(String, Image)>, CallError> {
         let id = pinned.split_once('@').map(|(_, id)| id);
         for reference in [pinned].into_iter().chain(id) {
             if let Some(found) = self.find(reference).await? {
                 return Ok(Some((reference.to_owned(), found)));
             }
         }
-        Ok(None)
-    }
-
-    /// `name@digest` of an image that the engine has, or its id if it came from no registry.
-    async fn local_digest(&self, image: &str) -> Result<Option<String>, PoolError> {
-        let Some(found) = self.find(image).await? else {
+        // In the classic image store, `docker rmi` of a tag also drops the digest, and only the mark still has it.
+        let marks = match self.list_marks().await {
+            Err(error) if error.is_transient() => return Err(error),
+            listed => listed.unwrap_or_default(),
+        };
+        let Some(mark) = marks
+            .into_iter()
+            // An upload may belong to another namespace, so it never stands in for a named image.
+        .filter(|mark| registry_of(&mark.reference) != UPLOAD_REGISTRY)
+.find(|mark| Some(mark.digest) == digest_in(pinned))
+        else {
             return Ok(None);
         };
-        let digest = own_digest(image, found.repo_digests.unwrap_or_default(), found.id);
-        let invalid = || PoolError::Engine("the engine reported no valid digest for the image".into());
-        digest.map(Some).ok_or_else(invalid)
+        let found = self.find(&mark.reference).await?;
+        Ok(found.map(|found| (mark.reference, found)))
     }
 
-    async fn ask_registry(
+    pub(super) fn credentials(
         &self,
-        image: &str,
         login: Option<&RegistryLogin>,
-        within: Duration,
-    ) -> Option<String> {
-        let docker = &self.connection.docker;
-        let asked = timeout(
-            within,
-            docker.inspect_registry_image(image, self.credentials(login).ok()?),
-        );
-        let detail = match asked.await {
-            Ok(Ok(found)) => return found.descriptor.digest.filter(|one| sha256_of(one).is_some()),
-            Ok(Err(error)) => CallError::from(error).detail(),
-            Err(_) => format!("no response within {within:?}"),
-        };
-        tracing::warn!(image, detail, "cannot ask the registry for the digest of a tag");
-        None
-    }
-
-    fn credentials(&self, login: Option<&RegistryLogin>) -> Result<Option<DockerCredentials>, PoolError> {
+    ) -> Result<Option<DockerCredentials>, PoolError> {
         if login.is_some() && self.is_plain_tcp {
             return Err(PoolError::Exposed);
         }
@@ -289,11 +204,7 @@ impl PoolEngine {
             return Ok(());
         };
         // The engine drops the digest together with the last tag of the same repository.
-        let options = TagImageOptionsBuilder::new()
-            .repo(repository(pinned))
-            .tag(&Mark::tag(&self.cluster, digest))
-            .build();
-        if let Err(error) = changed(self.connection.docker.tag_image(pinned, Some(options))).await {
+        if let Err(error) = self.add_mark(pinned, repository(pinned), digest).await {
             let detail = error.detail();
             tracing::warn!(
                 image = pinned,
@@ -304,7 +215,7 @@ impl PoolEngine {
         Ok(())
     }
 
-    async fn pull(&self, image: &str, login: Option<&RegistryLogin>) -> Result<(), PoolError> {
+    pub(super) async fn pull(&self, image: &str, login: Option<&RegistryLogin>) -> Result<(), PoolError> {
         let credentials = self.credentials(login)?;
         // Without a tag or a digest the engine would pull all tags.
         let tag = if repository(image) == image { "latest" } else { "" };
@@ -314,26 +225,13 @@ impl PoolEngine {
             .build();
         let docker = &self.connection.docker;
         let progress = docker.create_image(Some(options), None, credentials);
-        let pulled = timeout(PULL, progress.try_for_each(async |_| Ok(()))).await;
-        let pulled = pulled.map_err(|_| PoolError::Pull(PullFailure::Slow))?;
-        pulled.map_err(|error| pull_error(image, error))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::own_digest;
-
-    #[test]
-    fn an_engine_cannot_name_another_repository() {
-        let digest = format!("sha256:{}", "ab".repeat(32));
-        let (own, other) = (format!("app@{digest}"), format!("other.example/x@{digest}"));
-        let pick = |listed: &str, id: &str| {
-            own_digest("docker.io/library/app:1", vec![listed.into()], Some(id.into()))
-        };
-        assert_eq!(pick(&own, &digest).as_ref(), Some(&own));
-        assert_eq!(pick(&other, &digest).as_ref(), Some(&digest));
-        assert_eq!(pick(&other, &other), None);
-        assert_eq!(pick(&format!("app@{other}"), "sha256:"), None);
+        let pulled = self
+            .connection
+            .call(Step::transfer("pulling the image"), follow(progress.boxed()));
+        match pulled.await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(PoolError::Pull(PullFailure::Slow)),
+            Err(error) => Err(pull_error(image, error)),
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Resolving, pulling, loading and removing images, against a fake engine.
 
-use std::io::{self, Read as _};
+use std::{
+    io::{self, Read as _},
+    time::Duration,
+};
 
 use bollard::errors::Error as Bollard;
 use bytes::Bytes;
@@ -8,7 +11,12 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use super::{ImageFile, Mark, load::archive, pull::pull_error};
+use super::{
+    ImageFile, Mark,
+    load::archive,
+    pull::{follow, pull_error},
+    resolve::own_digest,
+};
 use crate::{
     engine::{
         PoolEngine, PoolError, RegistryLogin,
@@ -54,6 +62,17 @@ fn a_failed_pull_reports_its_cause() {
         ("x509: certificate signed by unknown authority", "certificate"),
         ("dial tcp: lookup r.example: no such host", "cannot reach"),
         ("filesystem layer verification failed for digest", "damaged"),
+        ("write /var/lib/docker: disk quota exceeded", "disk is full"),
+        ("repository does not exist: no basic auth credentials", "a login"),
+        ("unexpected status from HEAD request: 403 Forbidden", "a login"),
+        (
+            "unexpected status from HEAD request: 429 Too Many Requests",
+            "rate limit",
+        ),
+        (
+            "received unexpected HTTP status: 503 Service Unavailable",
+            "server error",
+        ),
         ("SECRET", "the leader's log"),
     ] {
         let (error, message) = (words.to_owned(), words.to_owned());
@@ -157,5 +176,127 @@ async fn a_failed_load_tells_a_lost_file_from_a_rejected_one() {
     for files in [None, Some(vec![unreadable])] {
         let lost = engine.load(id, files, &turn).await;
         assert!(matches!(lost, Err(PoolError::UploadLost)), "{lost:?}");
+    }
+}
+
+#[test]
+fn an_engine_cannot_name_another_repository() {
+    let digest = format!("sha256:{}", "ab".repeat(32));
+    let (own, other) = (format!("app@{digest}"), format!("other.example/x@{digest}"));
+    let pick =
+        |listed: &str, id: &str| own_digest("docker.io/library/app:1", vec![listed.into()], Some(id.into()));
+    assert_eq!(pick(&own, &digest).as_ref(), Some(&own));
+    assert_eq!(pick(&other, &digest).as_ref(), Some(&digest));
+    assert_eq!(pick(&other, &other), None);
+    assert_eq!(pick(&format!("app@{other}"), "sha256:"), None);
+}
+
+/// The image with the tag `app` in the containerd image store.
+fn tagged(identity: &Value) -> Answer {
+    let pinned = format!("app@{}", digest(1));
+    let image = json!({"Id": digest(1), "RepoDigests": [pinned], "Identity": identity, "Created": "2025"});
+    answer("GET /images/app/", &image)
+}
+
+fn mark(repository: &str) -> String {
+    format!("{repository}:{}", Mark::tag("ours", BlobId([4; 32])))
+}
+
+/// The image that the agent runs.
+fn current(tags: &[String]) -> Answer {
+    answer(
+        "GET /images/app%40",
+        &json!({"RepoTags": tags, "Created": "2026"}),
+    )
+}
+
+#[tokio::test]
+async fn a_failing_registry_does_not_make_a_pulled_image_a_local_build() {
+    let unknown = tagged(&Value::Null);
+    let built = tagged(&json!({"Build": [{}]}));
+    let pulled = tagged(&json!({"Pull": [{"Repository": "docker.io/library/app"}]}));
+    let brought = current(&[mark("app")]);
+    let replaced = current(&[mark("kept.invalid/app-latest")]);
+    let other_tag = current(&["app:2".to_owned(), mark("kept.invalid/app-2")]);
+    let refusal = |status: u16| ("GET /distribution/", status, r#"{"message":"no"}"#);
+    let newest = json!({"Descriptor": {"digest": digest(3)}, "Platforms": []});
+    let newest = answer("GET /distribution/app/", &newest);
+    let mut cases = vec![
+        (vec![unknown, refusal(429)], None),
+        (vec![unknown, other_tag, refusal(500)], None),
+        (vec![unknown, brought, newest, refusal(429)], None),
+        // The registry has deleted the old image.
+        (vec![unknown, brought, newest, refusal(404)], Some(3)),
+        (vec![unknown, replaced, newest, refusal(404)], Some(1)),
+        // Docker Hub has no such repository.
+        (vec![unknown, refusal(403)], Some(1)),
+    ];
+    for refusal in [401, 403, 404, 429, 500, 503].map(refusal) {
+        cases.extend([
+            (vec![unknown, brought, refusal], None),
+            (vec![pulled, refusal], None),
+            (vec![built, brought, refusal], Some(1)),
+            (vec![unknown, replaced, refusal], Some(1)),
+        ]);
+    }
+    for (answers, expected) in cases {
+        let (_fake, engine) = engine(&answers).await;
+        let found = engine.resolve("app", None, Some(&digest(4))).await;
+        assert_eq!(found.unwrap(), expected.map(digest), "{answers:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_used_image_is_marked_once_unless_it_has_no_name() {
+    let latest = "app:latest".to_owned();
+    for (tags, expected) in [
+        (vec![latest.clone()], Some("kept.invalid%2Fapp-latest&")),
+        (vec!["app:2".to_owned()], Some("kept.invalid%2Fimage&")),
+        (vec![latest, mark("kept.invalid/app-latest")], None),
+        (vec![mark("app")], None),
+        (vec![], None),
+    ] {
+        let list = json!([{"Id": digest(4), "Created": 1}, {"Id": digest(5)}]);
+        let (fake, engine) = engine(&[answer("GET /images/json", &list), current(&tags)]).await;
+        engine
+            .keep_images(&[(BlobId([4; 32]), "app".to_owned())].into())
+            .await
+            .unwrap();
+        let mut posts = fake.asked();
+        posts.retain(|request| request.starts_with("POST"));
+        assert_eq!(posts.len(), usize::from(expected.is_some()), "{tags:?}");
+        assert!(expected.is_none_or(|name| posts[0].contains(name)), "{posts:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pull_continues_only_while_it_makes_progress() {
+    for (bytes_per_minute, finishes) in [(1, true), (0, false)] {
+        let lines = stream::iter(0..30).then(move |minute: i64| async move {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            let line = json!({"id": "a", "progressDetail": {"current": minute * bytes_per_minute}});
+            Ok(serde_json::from_value(line).unwrap())
+        });
+        assert_eq!(follow(lines.boxed()).await.unwrap(), finishes);
+    }
+}
+
+#[tokio::test]
+async fn an_engines_refusal_names_its_cause_and_whether_to_retry() {
+    for (status, body, cause, is_transient) in [
+        (400, "invalid mount", "check the pool's", false),
+        (
+            403,
+            "authorization denied by plugin",
+            "authorization plugin",
+            false,
+        ),
+        (500, "no space left on device", "disk is full", false),
+        (503, "no server is available", "returned an error", true),
+    ] {
+        let (_fake, engine) = engine(&[("POST /containers/", status, body)]).await;
+        let error = engine.start("web").await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{status}: {error}");
+        assert_eq!(engine.was_interrupted(), is_transient, "{status}");
     }
 }
