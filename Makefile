@@ -37,7 +37,7 @@ SIMULATION = --package quorate-simulation --features quorate-simulation/simulati
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test --locked --profile simulation $(SIMULATION) \
 	-- --nocapture $(ARGS)
 
-.PHONY: demo quick test test-system test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
+.PHONY: demo quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
 	soak measure bench scale profiling build release install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
@@ -59,6 +59,11 @@ test: static
 ## The tests that need Docker, root, Redis, NATS, a browser or an SDK. Run `make tools` first.
 test-system: static
 	@$(TIERS) test-system --only $(ARGS)
+
+## The Docker tests of `make test-system`, on a private engine with the containerd image store. It needs root and `make tools`.
+test-containerd: static
+	@.ci/prepare containerd
+	@.ci/with-containerd-store $(TIERS) test-system --needing Docker --only $(ARGS)
 
 ## Failpoints, floods, the simulation, the quick fault sets and the planted bugs. It needs root and `make tools`.
 test-faults: static

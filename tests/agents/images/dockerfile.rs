@@ -133,7 +133,9 @@ COPY page .
     assert_eq!(tags(image), before);
 
     // The engine no longer has the first image, so the rollback loads its layers from the managers.
-    let is_removed = async || docker(&["rmi", &first]).is_ok();
+    let uploads = tags("upload.invalid/image");
+    let line = uploads.lines().find(|line| line.contains(&first)).unwrap();
+    let is_removed = async || docker(&["rmi", line.split_once(' ').unwrap().1]).is_ok();
     stage
         .cluster
         .eventually("the first image is unused", is_removed)
