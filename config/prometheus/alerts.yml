@@ -1,13 +1,114 @@
-# Prometheus alert rules; see docs/monitoring.md. They assume a single cluster whose managers are scraped by the job
+# Prometheus alert rules; see docs/operate.md. They assume a single cluster whose managers are scraped by the job
 # `quorate`. alerts_test.yml checks that each rule fires when it should, and not on a healthy cluster.
+#
+# The annotation `check` names the checks of `quorate cluster health` that a rule covers. A manager without a quorum has an
+# outdated view of the agents, so the rules with `unless` ignore it.
 groups:
   - name: quorate
     rules:
+      - alert: QuorateServiceDown
+        expr: min by (job, agent) (quorate_service_ready_replicas unless on (job, instance) quorate_has_quorum == 0) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          check: services
+          summary: "Service {{ $labels.agent }} has no ready replica."
+          description: "`quorate agent get {{ $labels.agent }}` shows the reason, and `quorate cluster health` the possible causes."
+
+      - alert: QuorateServiceDegraded
+        expr: min by (job, agent) (quorate_service_ready_replicas unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: services
+          summary: "Service {{ $labels.agent }} lacks some of its replicas."
+          description: "`quorate agent get {{ $labels.agent }}` shows the reason."
+
+      - alert: QuorateScheduleFailing
+        expr: max by (job, agent) (quorate_schedule_failing unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          check: schedules
+          summary: "The last run of the scheduled job {{ $labels.agent }} did not succeed."
+          description: "`quorate agent get {{ $labels.agent }}` lists its runs. The alert ends with the next success."
+
+      - alert: QuorateScheduleMissingRuns
+        expr: max by (job, agent) (quorate_schedule_missing_runs unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          check: schedules
+          summary: "The scheduled job {{ $labels.agent }} has missed a run since its last success."
+          description: "Usually an earlier run hangs. `quorate cluster health` shows the cause."
+
+      - alert: QuorateReplicasPending
+        expr: min by (job) (quorate_agents{state="pending"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas keep waiting for a container."
+          description: "`quorate agent ls` shows the reason and how to fix it."
+
+      - alert: QuorateAgentsFailed
+        expr: min by (job) (quorate_agents{state="failed"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some jobs or services have failed."
+          description: "`quorate agent ls` lists them. Read their logs, and then restart or remove them."
+
+      - alert: QuoratePoolFailing
+        expr: max by (job) (quorate_health_problems{check="pools"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: pools
+          summary: "A pool cannot get a container ready."
+          description: "`quorate pool ls` shows the pool and the reason."
+
+      - alert: QuorateEngineUnreachable
+        expr: max by (job) (quorate_health_problems{check="engines"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: engines
+          summary: "A Docker Engine is unreachable."
+          description: "`quorate cluster health` names the engine and the remedy."
+
+      - alert: QuorateContainerDiskFull
+        expr: max by (job, container) (quorate_container_disk_full unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          check: disks
+          summary: "The disk of container {{ $labels.container }} is full, so it gets no new agents."
+          description: "Free up space or inodes on the disk of its runner's data directory."
+
+      - alert: QuorateClockSkew
+        expr: max by (job) (quorate_health_problems{check="clocks"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: clocks
+          summary: "A manager's clock differs from the majority's."
+          description: "`quorate cluster status` shows the clocks. Correct the time, preferably with NTP."
+
+      - alert: QuorateManagerMisconfigured
+        expr: max without (check) (quorate_health_problems{check=~"adoption|settings"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: adoption settings
+          summary: "Manager {{ $labels.instance }} cannot adopt containers, or cannot use the cluster's settings."
+          description: "`quorate cluster health` shows the cause."
+
       - alert: QuorateManagerDown
         expr: up{job="quorate"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
+          check: managers
           summary: "Manager {{ $labels.instance }} is not responding."
           description: "Start the manager, or check its log. `quorate cluster status` shows its status as seen by the other managers."
 
@@ -16,6 +117,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
+          check: quorum bootstrap
           summary: "The cluster has no quorum and cannot accept writes."
           description: "Start the managers that are down. `quorate cluster health` lists them."
 
@@ -24,6 +126,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          check: managers
           summary: "At least one voter is not responding to the leader."
           description: "Run `quorate cluster health` to see which manager is affected and how to fix it."
 
@@ -40,6 +143,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          check: room
           summary: "Manager {{ $labels.instance }} is too low on disk space or memory to accept more data."
           description: "Free up disk space or memory. Once most managers are low, the cluster rejects writes that add data."
 
@@ -90,6 +194,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          check: certificates
           summary: "A certificate of manager {{ $labels.instance }} expires within 30 days."
           description: "It should have been renewed automatically. Run `quorate cluster health` to see how to fix it."
 
@@ -98,6 +203,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          check: https
           summary: "The gateway cannot get or renew the certificate of a host."
           description: "Run `quorate gateway certificates` to see the host, the cause and the time that is left."
 
@@ -106,6 +212,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          check: gateway
           summary: "The gateway of manager {{ $labels.instance }} cannot apply its settings."
           description: "Usually another program has its port. Run `quorate gateway status` to see the cause."
 
@@ -114,6 +221,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          check: breaker
           summary: "The circuit breaker is open: too many machines are unresponsive, so their failover is delayed."
           description: "Fix the network. If the machines are really down, run `quorate cluster breaker lift`."
 
@@ -122,6 +230,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          check: containers
           summary: "Some containers are marked as lost."
           description: "`quorate container ls` shows the reason. Start their runners, or remove the containers that no longer exist."
 
@@ -153,6 +262,7 @@ groups:
         expr: max by (job) (quorate_blobs_lost) > 0
         labels: {severity: critical}
         annotations:
+          check: blobs
           summary: "A checkpoint or a message has no intact copy on any manager."
           description: "`quorate cluster health` identifies it and shows the command that accepts the loss."
 
@@ -161,6 +271,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          check: saves
           summary: "A replica's state directory cannot be saved, so its newest files exist in only one container."
           description: "`quorate cluster health` names the replica and the cause."
 
@@ -176,6 +287,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          check: backups
           summary: "Backups to the destination {{ $labels.destination }} keep failing."
           description: "`quorate backup status` shows the error. Earlier backups are kept."
 
@@ -184,6 +296,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
+          check: backups
           summary: "The last backup in the destination {{ $labels.destination }} is more than two intervals old."
           description: "Run `quorate backup now`, which shows the error."
 
@@ -192,6 +305,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          check: limits
           summary: "At least 80% of the limit {{ $labels.limit }} is used. Writes are rejected when it is reached."
           description: "`quorate cluster health` names the agent or mailbox, and the remedy."
 
@@ -215,6 +329,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          check: telemetry
           summary: "The export of {{ $labels.signal }} to the OTLP collector keeps failing."
           description: "The managers' logs have the reason. Check the collector, and `telemetry` in `quorate cluster settings`."
 

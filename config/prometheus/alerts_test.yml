@@ -48,7 +48,7 @@ tests:
     promql_expr_test:
       - {expr: ALERTS, eval_time: 25m, exp_samples: []}
 
-  - name: each rule fires
+  - name: each rule for managers, containers and data fires
     interval: 1m
     input_series:
       - {series: 'up{job="quorate",instance="m1"}', values: 0+0x30}
@@ -137,5 +137,44 @@ tests:
         exp_alerts:
           - exp_labels: {job: quorate, severity: critical}
             exp_annotations:
+              check: quorum bootstrap
               summary: The cluster has no quorum and cannot accept writes.
               description: Start the managers that are down. `quorate cluster health` lists them.
+
+  - name: each rule for agents and their causes fires while its problem lasts, and names the object
+    interval: 1m
+    input_series:
+      - {series: 'quorate_has_quorum{job="quorate",instance="m1"}', values: 1+0x30}
+      - {series: 'quorate_service_ready_replicas{job="quorate",instance="m1",agent="shop"}', values: _x5 0+0x20 stale}
+      - {series: 'quorate_service_ready_replicas{job="quorate",instance="m1",agent="api"}', values: _x5 2+0x20 stale}
+      - {series: 'quorate_schedule_failing{job="quorate",instance="m1",agent="report"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_schedule_missing_runs{job="quorate",instance="m1",agent="nightly"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_container_disk_full{job="quorate",instance="m1",container="w1"}', values: _x5 1+0x20 stale}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="pending"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_agents{job="quorate",instance="m1",state="failed"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="pools"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="engines"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="clocks"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="adoption"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m2",check="settings"}', values: 0+0x4 1+0x20 0+0x5}
+      # This manager is cut off, and never learns that the service has recovered.
+      - {series: 'quorate_has_quorum{job="quorate",instance="m3"}', values: 0+0x30}
+      - {series: 'quorate_service_ready_replicas{job="quorate",instance="m3",agent="blog"}', values: 0+0x30}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - expr: count by (alertname, instance, agent, container) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="QuorateServiceDown",agent="shop"}', value: 1}
+          - {labels: '{alertname="QuorateServiceDegraded",agent="api"}', value: 1}
+          - {labels: '{alertname="QuorateScheduleFailing",agent="report"}', value: 1}
+          - {labels: '{alertname="QuorateScheduleMissingRuns",agent="nightly"}', value: 1}
+          - {labels: '{alertname="QuorateContainerDiskFull",container="w1"}', value: 1}
+          - {labels: '{alertname="QuorateReplicasPending"}', value: 1}
+          - {labels: '{alertname="QuorateAgentsFailed"}', value: 1}
+          - {labels: '{alertname="QuoratePoolFailing"}', value: 1}
+          - {labels: '{alertname="QuorateEngineUnreachable"}', value: 1}
+          - {labels: '{alertname="QuorateClockSkew"}', value: 1}
+          - {labels: '{alertname="QuorateManagerMisconfigured",instance="m1"}', value: 1}
+          - {labels: '{alertname="QuorateManagerMisconfigured",instance="m2"}', value: 1}
+      - {expr: ALERTS, eval_time: 27m, exp_samples: []}

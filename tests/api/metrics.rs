@@ -1,10 +1,13 @@
 //! The metrics and their alert rules, as Prometheus takes them.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     path::Path,
     process::{Command, Stdio},
 };
+
+use quorate::{api_types::CheckSet, telemetry::health};
 
 use crate::support::{Cluster, runner::Runner, tools::installed};
 
@@ -29,6 +32,27 @@ fn the_alert_rules_fire_when_they_should() {
     promtool(&["test", "rules", "alerts_test.yml"], Stdio::null());
 }
 
+/// A manager that is built with debug assertions reports no check that `CheckSet::CHECKS` lacks.
+#[test]
+fn every_health_check_has_a_rule_and_every_rule_a_test() {
+    let [rules, tests] = ["alerts.yml", "alerts_test.yml"]
+        .map(|name| fs::read_to_string(Path::new(RULES).join(name)).unwrap());
+    let values = |key: &'static str| {
+        rules
+            .lines()
+            .filter_map(move |line| line.trim().strip_prefix(key))
+    };
+    let covered: BTreeSet<_> = values("check: ").flat_map(str::split_whitespace).collect();
+    let checks: BTreeSet<_> = CheckSet::CHECKS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(covered, checks);
+    for alert in values("- alert: ") {
+        assert!(
+            tests.contains(&format!("alertname=\"{alert}\"")),
+            "no test makes {alert} fire"
+        );
+    }
+}
+
 /// A rule about a metric that is not there never fires. promtool refuses names with other units than the base ones.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs promtool"]
@@ -42,6 +66,7 @@ async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
         "\nquorate_queue_length{queue=\"reads\"} 0\n",
         "\nquorate_queue_length{queue=\"proposals\"} 0\n",
         "\nquorate_build_info{",
+        "\nquorate_health_problems{",
         "\nquorate_disk_size_bytes ",
         "\nquorate_certificate_end_seconds{",
         "\nquorate_container_cpu_cores{",
@@ -59,9 +84,12 @@ async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
         let is_shown = [' ', '{']
             .iter()
             .any(|next| shown.contains(&format!("\n{name}{next}")));
+        // These have a series only for an object that this cluster lacks. `tests/health` provokes each of them.
+        let is_declared =
+            health::ALL.iter().any(|gauge| gauge.0 == name) && shown.contains(&format!("# TYPE {name} "));
         // This manager has no Redis.
         assert!(
-            is_shown || name == quorate::telemetry::CACHE_CONNECTED,
+            is_shown || is_declared || name == quorate::telemetry::CACHE_CONNECTED,
             "{name}: {shown}"
         );
     }
