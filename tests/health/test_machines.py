@@ -61,6 +61,22 @@ class FullDisk(MachineTest):
             until("the check passes", lambda: not self.failures("disks"))
             self.assertIsNone(self.metric('container_disk_full{container="small"}'))
 
+    def test_the_only_machine_still_runs_its_own_agents(self) -> None:
+        disk = self.cluster.home / "disk"
+        disk.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m,mode=755", "tmpfs", disk], check=True)
+        self.addCleanup(subprocess.run, ["umount", "--lazy", disk], check=True)
+        self.addCleanup(Machine(self.cluster, "only", "privileges", has_watches=True, agent="only", parent=disk).destroy)
+        self.deploy("web", IDLE, constraints="agent=only")
+        self.assertEqual(self.container_of("web"), "only")
+        (disk / "filler").write_bytes(bytes(shutil.disk_usage(disk).free - (2 << 20)))
+        until("health names it", lambda: "container `only` has a full disk" in self.failures("disks"))
+
+        self.cluster.cli("agent", "stop", "web")
+        until("it has stopped", lambda: self.agent("web")["state"] == "stopped")
+        self.cluster.cli("agent", "start", "web")
+        self.assertEqual(self.container_of("web"), "only")
+
 
 class DeadMachine(MachineTest):
     def test_only_a_service_that_wrote_a_file_raises_an_alert_when_its_machine_dies(self) -> None:

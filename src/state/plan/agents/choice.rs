@@ -41,6 +41,9 @@ pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
         || !spec.depends_on.is_empty()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
         || agent.replicas.iter().any(|replica| replica.moves > 0)
+        || agent
+            .replica_ids()
+            .any(|id| state.full_homes(id).next().is_some())
 }
 
 /// The rank of a container that passed the filters. Fields are compared in order, and the lowest rank is chosen.
@@ -48,6 +51,7 @@ pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
 pub(in crate::plan) struct CandidateRank {
     /// Starting anywhere but with its open state directory loses the writes since the last save.
     loses_writes: bool,
+    disk_full: bool,
     crashed_here: bool,
     /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
     crowd: [usize; 3],
@@ -105,6 +109,7 @@ impl<'a> Choice<'a> {
         self.applicant.check(container)?;
         let near = |company: &TopologyCounts<'a>| company.near(container);
         Ok(CandidateRank {
+            disk_full: container.assessment.as_ref().is_some_and(|host| host.disk_full),
             crashed_here: self.crashed_in == Some(container.id),
             loses_writes: self.has_directory.is_some_and(|id| id != container.id),
             crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),

@@ -264,14 +264,20 @@ impl Planner {
 
     /// Brings the lines up to date, and wakes those that could get a container now.
     fn follow(&mut self, state: &Arc<State>) {
-        // A change of namespaces can move any agent to another line.
+        // A change of namespaces or of full disks can move any agent to another line.
         let older = self.seen.replace(state.clone());
-        let Some(older) = older.filter(|older| state.same_namespaces(older)) else {
+        let changed = older
+            .filter(|older| state.same_namespaces(older))
+            .and_then(|older| {
+                let changes = state.changes_since(&older);
+                let is_same = |id: &ContainerId| state.has_full_disk(*id) == older.has_full_disk(*id);
+                changes.containers.iter().all(is_same).then_some((older, changes))
+            });
+        let Some((older, changes)) = changed else {
             self.lines.clear();
             let agents: BTreeSet<_> = state.pending().map(|(id, _)| id.agent).collect();
             return agents.into_iter().for_each(|id| self.enter(state, id));
         };
-        let changes = state.changes_since(&older);
         let agents_changed = !changes.agents.is_empty();
         for id in changes.agents {
             if let Some(agent) = older.agent(id)
@@ -391,6 +397,9 @@ impl<'a> Turn<'a> {
 fn has_own_restriction(state: &State, id: ReplicaId, line: &BTreeSet<ReplicaId>) -> bool {
     state.tie(id).is_some()
         || state.rebooting_container(id).is_some()
+        || line
+            .range(id..)
+            .any(|later| state.full_homes(*later).next().is_some())
         || state.needs_runner_0_4(id) && !line.range(id..).all(|later| state.needs_runner_0_4(*later))
 }
 

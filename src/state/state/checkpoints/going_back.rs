@@ -161,6 +161,25 @@ impl State {
         self.directory_use(replica).open_in
     }
 
+    /// The containers that a replica may use although their disks are full: the one with its unsaved writes, and the one that it has
+    /// just left. Otherwise it would lose those writes, and a single machine could not even run the job that frees its disk.
+    pub(crate) fn full_homes(&self, id: ReplicaId) -> impl Iterator<Item = ContainerId> {
+        let previous = self
+            .agent(id.agent)
+            .and_then(|agent| Some(agent.replica(id.ordinal)?.previous?.1));
+        previous
+            .into_iter()
+            .chain(self.open_directory_of(id))
+            .filter(|home| self.has_full_disk(*home))
+    }
+
+    pub(crate) fn has_full_disk(&self, id: ContainerId) -> bool {
+        let host = self
+            .container(id)
+            .and_then(|container| container.assessment.as_ref());
+        host.is_some_and(|host| host.disk_full)
+    }
+
     pub(super) fn is_writing(&self, replica: ReplicaId) -> bool {
         self.directory_use(replica).open_in.is_some()
     }

@@ -220,7 +220,11 @@ impl<'a> FeasibilityChecker<'a> {
         match self.tie {
             // A cordon keeps the replicas that are already there.
             None if is_returning && offer.container.drain.is_none() => state(offer.container)?,
-            None => open(offer.container)?,
+            None => match (open(offer.container), self.replica) {
+                (Err(FilterFailure::DiskFull), Some(id))
+                    if self.state.full_homes(id).any(|home| home == offer.container.id) => {}
+                (other, _) => other?,
+            },
             // A cordon or a drain would otherwise leave the replica without any container.
             Some(tie) if tie == offer.container.id => state(offer.container)?,
             Some(_) => return Err(FilterFailure::UnsavedElsewhere),
