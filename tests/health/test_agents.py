@@ -51,6 +51,13 @@ class Agents(HealthTest):
             self.assertNotIn("merger", metrics)
             self.assertIn(f'quorate_service_ready_replicas{{agent="{self.agent("red-merger")["id"]}"}} 0', metrics)
 
+    def test_an_exited_service_counts_only_if_it_is_exposed(self) -> None:
+        self.deploy("migration", "true", restart="never")
+        until("it has exited", lambda: self.agent("migration")["state"] == "stopped")
+        self.deploy("site", "true", restart="never", expose={"protocol": "http"})
+        until("health names it", lambda: "`site` has no ready replica" in self.failures("services"))
+        self.assertNotIn("migration", self.failures("services"))
+
     def test_a_hung_run_is_a_problem(self) -> None:
         self.deploy("nightly", IDLE, kind="job", schedule=EVERY_TWO_SECONDS)
         until("health names it", lambda: "agent `nightly` misses runs" in self.failures("schedules"))

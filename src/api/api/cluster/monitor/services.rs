@@ -94,7 +94,9 @@ impl Services {
             let responds = status.active.as_ref().is_some_and(|one| !one.unresponsive);
             down.extend(match status.state {
                 _ if agent.is_asleep(ordinal) => None,
-                AgentState::Stopped | AgentState::Paused => None,
+                AgentState::Paused => None,
+                // A program that has exited with 0 may be a one-off step of a Compose project, but not if it has callers.
+                AgentState::Stopped if replica.ended.is_none() || agent.spec.expose.is_none() => None,
                 // It finishes its calls for a planned change, and others take the new ones.
                 AgentState::Stopping if running > 0 && responds && known.is_none() => None,
                 AgentState::Running => known.filter(|_| is_unstable).map(|known| Downtime {
