@@ -10,13 +10,11 @@ use crate::{
     cli::{
         CliError, Context,
         migrations::drain::{self, DrainOptions, DrainTargets},
-        output::{Row, all_pages, or_dash},
+        output::{Row, or_dash},
     },
-    client::{
-        Client, Condition, Page,
-        types::{ContainerView, CordonRequest},
-    },
+    client::{Client, Condition, types::CordonRequest},
     model::{ContainerState, MACHINE_KEY, Name},
+    project::python::Inventory,
 };
 
 /// The most containers that a row of the table names.
@@ -98,10 +96,8 @@ impl Row for Machine {
 }
 
 async fn machines(client: &Client) -> Result<Vec<Machine>, CliError> {
-    let containers: Vec<ContainerView> =
-        all_pages(Page::default(), async |page: &Page| client.containers(page).await)
-            .await?
-            .items;
+    // A runner that has just started reports its machine with its first inspection.
+    let containers = client.inspected_containers().await?;
     let mut machines = BTreeMap::<_, Machine>::new();
     for container in containers {
         let machine = machines.entry(container.machine.clone()).or_default();
