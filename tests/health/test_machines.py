@@ -62,7 +62,7 @@ class FullDisk(MachineTest):
             self.assertIsNone(self.metric('container_disk_full{container="small"}'))
 
     def test_the_only_machine_still_runs_its_own_agents(self) -> None:
-        disk = self.cluster.home / "disk"
+        disk = self.cluster.home / "only-disk"
         disk.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m,mode=755", "tmpfs", disk], check=True)
         self.addCleanup(subprocess.run, ["umount", "--lazy", disk], check=True)
