@@ -199,7 +199,7 @@ impl State {
                 None => "it could not start on time".to_owned(),
             };
             let name = self.agents.get(&id).map(|agent| agent.spec.name.clone());
-            let reason = format!("skipped a run ({skipped} in a row): {why}");
+            let reason = "skipped a run ".to_owned() + &format!("({skipped} in a row): {why}");
             self.tell_of(Subject::Agent(id), name, (EventType::RunSkipped, reason));
         }
     }
