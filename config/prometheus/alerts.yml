@@ -307,7 +307,7 @@ groups:
         annotations:
           check: limits
           summary: "At least 80% of the limit {{ $labels.limit }} is used. Writes are rejected when it is reached."
-          description: "`quorate cluster health` names the agent or mailbox, and the remedy."
+          description: "`quorate cluster health` names the namespace, agent or mailbox, and the remedy."
 
       - alert: QuorateBlobsDamaged
         expr: increase(quorate_blobs_damaged_total[1h]) > 0

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Blobs, store::blocking};
 use crate::{
-    command::{BundleCommand, Command, Principal},
+    command::{BundleCommand, Command, Principal, SaveCommand},
     state::{Limit, State},
     telemetry::LIMIT_USAGE,
 };
@@ -19,6 +19,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Uploads leave this much of a disk, or a quarter of a small one. It is twice the reserve at which consensus refuses other writes.
 const HEADROOM: u64 = 128 << 20;
+
+/// The history of saves is given up when a disk is this close to its headroom, by this much at a time.
+const HISTORY_MARGIN: u64 = 256 << 20;
+const HISTORY_STEP: u64 = 64 << 20;
 
 impl Blobs {
     /// Whether this manager's disk can take `bytes` from a client, and still has room for other writes and two snapshots.
@@ -44,6 +48,18 @@ impl Blobs {
         }
     }
 
+    /// Proposes to give up some of the saves that only a history retains, if there are any.
+    async fn trim_history(&self) {
+        let state = self.consensus.state();
+        let is_due = blocking(move || Ok(state.has_spare_history())).await;
+        let trim = SaveCommand::TrimHistory { bytes: HISTORY_STEP }.into();
+        if is_due.unwrap_or(false)
+            && let Err(error) = self.consensus.propose(Principal::Manager, None, trim).await
+        {
+            tracing::debug!(%error, "giving up history was not confirmed");
+        }
+    }
+
     /// Never returns.
     pub(super) async fn watch_space(self: Arc<Self>) {
         loop {
@@ -53,6 +69,9 @@ impl Blobs {
             let pause = INTERVAL.max(began.elapsed() * 50).min(INTERVAL * 12);
             if is_short.unwrap_or(false) || !self.has_disk_space(0) {
                 self.evict_bundles().await;
+            }
+            if !self.has_disk_space(HISTORY_MARGIN) {
+                self.trim_history().await;
             }
             sleep(pause).await;
         }
@@ -65,7 +84,11 @@ fn publish_usage(state: &State, quota: u64) -> bool {
     for usage in state.limit_usage(quota) {
         let ratio = &mut highest[usage.limit as usize];
         *ratio = ratio.max(usage.ratio());
-        is_short |= usage.is_near() && matches!(usage.limit, Limit::BlobQuota | Limit::Bundles);
+        is_short |= usage.is_near()
+            && matches!(
+                usage.limit,
+                Limit::BlobQuota | Limit::UnreservedBlobs | Limit::Bundles
+            );
     }
     for limit in Limit::ALL {
         gauge!(LIMIT_USAGE, "limit" => limit.label()).set(highest[limit as usize]);

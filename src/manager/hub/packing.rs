@@ -156,11 +156,12 @@ impl Hub {
         }
         let failed = |why: String| HubErrorKind::Unavailable.because(why);
         if !is_rewrite {
-            let room = self
-                .consensus
-                .objects()
-                .room_for_blobs(pack.len() as u64, self.blobs.quota());
-            room.map_err(|why| failed(why.to_string()))?;
+            let (state, bytes, quota) = (self.consensus.objects(), pack.len() as u64, self.blobs.quota());
+            let name = state.agent(agent).map_or("", |agent| agent.spec.name.as_str());
+            state
+                .room_for_blobs(bytes, quota)
+                .and_then(|()| state.room_without_quota(name, bytes, quota))
+                .map_err(|why| failed(why.to_string()))?;
         }
         let stored = self.payloads.store_bytes(pack.into()).await?;
         let command = Command::Hub(HubCommand::Keys(KeyCommand::Pack {

@@ -35,8 +35,16 @@ pub const DISK_FULL: Gauge = (
     "quorate_container_disk_full",
     "1, by `container`, for up to 100 ready containers whose disk is full.",
 );
+pub const NAMESPACE_USAGE: Gauge = (
+    "quorate_namespace_usage",
+    "What a `namespace` uses of each `quota`, in that quota's unit. It is reported only to a request with a token.",
+);
+pub const NAMESPACE_QUOTA: Gauge = (
+    "quorate_namespace_quota",
+    "The limit of each `quota` that a `namespace` has. It is reported only to a request with a token.",
+);
 
-pub const ALL: [Gauge; 8] = [
+pub const ALL: [Gauge; 10] = [
     PROBLEMS,
     READY_REPLICAS,
     MISSING_REPLICAS,
@@ -45,4 +53,6 @@ pub const ALL: [Gauge; 8] = [
     SKIPPED_RUNS,
     LAST_SUCCESS,
     DISK_FULL,
+    NAMESPACE_USAGE,
+    NAMESPACE_QUOTA,
 ];

@@ -50,11 +50,21 @@ impl State {
                     0 => self.payer_of_upload(scope, *id, *bytes)?,
                     _ => None,
                 };
+                self.room_for_upload(
+                    target,
+                    payer.as_ref(),
+                    bytes.saturating_sub(*offset),
+                    stored.quota,
+                )?;
                 self.append_part(target, *bytes, *offset, *stored)?;
                 if target != *id {
                     self.rename_bundle(target, *id);
                 }
-                self.record_upload(scope, *id, offset + stored.blob.bytes, payer);
+                self.record_upload(scope, *id, offset + stored.blob.bytes, payer.clone());
+                // The upload may have been admitted in place of a history that no fold will trim.
+                if payer.is_some_and(|name| self.is_over_blob_quota(name.as_str())) {
+                    self.trim_history(stored.quota);
+                }
             }
             BundleCommand::Claim {
                 id,
@@ -222,6 +232,7 @@ impl State {
                 self.remove_bundle(id);
             }
         }
+        self.trim_history(quota);
     }
 
     /// Records that the deploy for which a spec's bundles were uploaded has happened.

@@ -90,13 +90,17 @@ impl Plan {
         Box::pin(deployment.keep_volumes(&mut self.drafts)).await?;
         if is_dry_run {
             let size = bytes(image.layers.iter().map(|layer| layer.bytes).sum());
-            return self.drafts.iter().try_for_each(|Draft { spec, .. }| {
+            self.drafts.iter().try_for_each(|Draft { spec, .. }| {
                 let (name, layers) = (&spec.name, image.layers.len());
                 let text =
                     format!("agent {name} would be deployed with an image of {layers} layer(s) ({size})");
                 let data = json!({"name": name, "dry_run": true, "files": [], "spec": spec});
                 deployment.context.output.print_result(&text, &data)
-            });
+            })?;
+            let drafts = Vec::from_iter(&self.drafts);
+            return Box::pin(deployment.order_within_quota(&drafts, None))
+                .await
+                .map(drop);
         }
         // An unused upload expires, so it can precede the question. The comparison needs its digest.
         let (mut upload, mut sent) = layers::upload(client, image, &config.layers, &scratch).await?;
@@ -117,18 +121,18 @@ impl Plan {
             assign(&mut release.job);
             release.recall(client, Vec::from_iter(&mut self.drafts)).await?;
         }
-        if deployment
-            .review(&Vec::from_iter(&self.drafts), self.drafts.len())
-            .await?
+        let drafts = Vec::from_iter(&self.drafts);
+        let order = Box::pin(deployment.order_within_quota(&drafts, release.as_ref())).await?;
+        if deployment.review(&drafts, drafts.len()).await?
             && let Some(release) = release
         {
             release
                 .run(client, Vec::from_iter(&mut self.drafts), deployment.args.wait)
                 .await?;
         }
-        for draft in self.drafts {
+        for at in order {
             deployment
-                .roll_out(&draft, None, std::mem::take(&mut sent), began)
+                .roll_out(&self.drafts[at], None, std::mem::take(&mut sent), began)
                 .await?;
         }
         leftovers.report();

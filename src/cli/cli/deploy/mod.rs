@@ -1,9 +1,9 @@
 //! `quorate deploy` and `quorate init`: from a project's directory to a running agent.
 //!
 //! A deployment runs the project's build, packs its code, assembles and checks the specs, and builds the dependencies. It
-//! then shows what would change, and may ask. Only then does it change an agent: it uploads what is missing, runs the release
-//! command, and updates one agent after the other. Every step can be repeated, so the same command completes an interrupted
-//! deployment. Progress goes to standard error, and results to standard output.
+//! then checks the quota, shows what would change, and may ask. Only then does it change an agent: it uploads what is missing,
+//! runs the release command, and updates one agent after the other. Every step can be repeated, so the same command completes an
+//! interrupted deployment. Progress goes to standard error, and results to standard output.
 
 mod changes;
 mod dockerfile;
@@ -16,6 +16,7 @@ pub(super) mod init;
 mod inventory;
 mod leftovers;
 mod plan;
+mod quota;
 mod release;
 mod startup;
 mod submit;
@@ -23,7 +24,7 @@ mod submit;
 mod tests;
 mod watch;
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use clap::{Args, value_parser};
 use serde_json::json;
@@ -184,10 +185,12 @@ impl Deployment<'_> {
         let leftovers = Box::pin(self.group(&project, declared)).await?;
         if self.args.dry_run {
             leftovers.report();
-            return plan
-                .agents
-                .iter()
-                .try_for_each(|(draft, _)| self.describe(draft, &code));
+            let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
+            drafts.iter().try_for_each(|draft| self.describe(draft, &code))?;
+            let release = plan.release.as_ref().map(|(release, _)| release);
+            return Box::pin(self.order_within_quota(&drafts, release))
+                .await
+                .map(drop);
         }
         let (client, mut uploaded_bytes) = (&self.context.client, 0);
         if let Some((release, _)) = &plan.release {
@@ -196,16 +199,19 @@ impl Deployment<'_> {
                 .await?;
         }
         let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
+        let release = plan.release.as_ref().map(|(release, _)| release);
+        let order = Box::pin(self.order_within_quota(&drafts, release)).await?;
         let starts_anew = self.review(&drafts, plan.defined).await?;
+        uploaded_bytes += self.upload_other_dependencies(&plan).await?;
         for draft in drafts {
             submit::generate_secrets(client, draft).await?;
         }
         if starts_anew && let Some((release, dependencies)) = &plan.release {
-            uploaded_bytes = self.upload(&code.archive, dependencies.as_ref()).await?;
+            uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let drafts = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
             release.run(client, drafts, self.args.wait).await?;
         }
-        for (draft, dependencies) in &plan.agents {
+        for (draft, dependencies) in order.into_iter().map(|at| &plan.agents[at]) {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let hint = notices::exposure_hint(draft);
             let rolled_out = self
@@ -296,6 +302,23 @@ impl Deployment<'_> {
             bytes += client.upload_archive("dependencies", dependencies).await?;
         }
         Ok(bytes + client.upload_archive("code", code).await?)
+    }
+
+    /// Uploads the dependencies that the agents do not all share, so that a full quota refuses them before any agent is changed.
+    async fn upload_other_dependencies(&self, plan: &Plan) -> Result<u64, CliError> {
+        let all = plan.agents.iter().filter_map(|(_, archive)| archive.as_ref());
+        let distinct = BTreeMap::from_iter(all.map(|archive| (archive.blob.id, archive)));
+        let mut bytes = 0;
+        if distinct.len() > 1 {
+            for archive in distinct.into_values() {
+                bytes += self
+                    .context
+                    .client
+                    .upload_archive("dependencies", archive)
+                    .await?;
+            }
+        }
+        Ok(bytes)
     }
 
     /// Submits a spec whose bundles are uploaded, waits for the agent, and prints the result.

@@ -37,7 +37,7 @@ pub(super) async fn put(
     if blob.bytes > MAX_ARCHIVE_BYTES {
         return Err(too_large());
     }
-    let replica = stage(core, author, writer, &chunks, core.blobs.quota(), stream).await?;
+    let replica = stage(core, author, writer, &chunks, (core.blobs.quota(), false), stream).await?;
     let put = CheckpointCommand::PutDirectory {
         replica,
         writer,
@@ -63,12 +63,14 @@ pub(super) async fn read_chunk_list(stream: &mut Stream, max_chunk: u32) -> Resu
 }
 
 /// Requests, stores and stages the chunks that the writer's replica lacks. Returns that replica.
+///
+/// `shrinks` says that the save makes the directory smaller, which a namespace's quota always allows.
 pub(super) async fn stage(
     core: &Core,
     author: &RunnerProposer,
     writer: Writer,
     chunks: &[Blob],
-    quota: u64,
+    (quota, shrinks): (u64, bool),
     stream: &mut Stream,
 ) -> Result<ReplicaId, CallResponse> {
     let state = core.consensus.read().await.map_err(failed)?;
@@ -86,7 +88,9 @@ pub(super) async fn stage(
         missing.push(*chunk);
     }
     let bytes = missing.iter().map(|chunk| chunk.weight()).sum();
-    state.room_for_blobs(bytes, quota).map_err(refused)?;
+    state
+        .room_for_save(replica, bytes, shrinks, quota)
+        .map_err(refused)?;
     drop(state);
     say(stream, &CallResponse::MissingChunks(bitmap)).await?;
 

@@ -107,6 +107,7 @@ pub(super) async fn put(
         link,
         at,
         segments: Vec::new(),
+        lag_millis: age.oldest_write.as_millis().try_into().unwrap_or(u32::MAX),
     };
     let (revision, bytes) = match header.batched {
         Some(bytes) => (put_batched(core, &save, bytes, stream).await?, bytes.into()),
@@ -208,11 +209,12 @@ async fn put_staged(
     let (bytes, NewSave { replica, writer, .. }) = (chunks.iter().map(|chunk| chunk.bytes).sum(), save);
     let (state, offered) = (core.consensus.state(), BTreeSet::from_iter(&chunks));
     let quota = state.quota_for_save(save, bytes, core.blobs.quota());
+    let shrinks = state.shrinks_directory(save, bytes);
     let has_leftovers = state
         .staged_chunks(*replica)
         .iter()
         .any(|chunk| !offered.contains(chunk));
-    if has_leftovers && state.room_for_blobs(bytes, quota).is_err() {
+    if has_leftovers && state.room_for_save(*replica, bytes, shrinks, quota).is_err() {
         let unstage = SaveCommand::Unstage {
             replica: *replica,
             writer: *writer,
@@ -220,7 +222,7 @@ async fn put_staged(
         author.propose(unstage.into()).await.map_err(failed)?;
     }
     drop(state);
-    directory::stage(core, author, *writer, &chunks, quota, stream).await?;
+    directory::stage(core, author, *writer, &chunks, (quota, shrinks), stream).await?;
     let segments = chunks.iter().copied().map(Segment::whole).collect();
     let saves = vec![NewSave {
         segments,

@@ -211,7 +211,7 @@ impl From<Scope> for Vec<NamespaceName> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct NamespaceQuota {
-    /// The number of agents.
+    /// The number of agents, without finished jobs.
     pub agents: Option<u64>,
     /// The number of replicas that the agents' specs ask for.
     pub replicas: Option<u64>,
@@ -219,7 +219,7 @@ pub struct NamespaceQuota {
     pub cpu_millis: Option<u64>,
     /// The memory that all replicas reserve, in bytes.
     pub memory_bytes: Option<u64>,
-    /// The size of bundles, checkpoints and the states of keys, in bytes.
+    /// The size of bundles, checkpoints, saves, the states of keys, configs and secrets, in bytes.
     pub blob_bytes: Option<u64>,
     /// The size of the messages in mailboxes and inboxes, in bytes.
     pub mailbox_bytes: Option<u64>,
@@ -240,7 +240,7 @@ named!(
 /// A namespace's use of each resource that its quota can limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NamespaceUsage {
-    /// The number of agents.
+    /// The number of agents, without finished jobs.
     pub agents: u64,
     /// The number of replicas that the agents' specs ask for.
     pub replicas: u64,
@@ -248,7 +248,7 @@ pub struct NamespaceUsage {
     pub cpu_millis: u64,
     /// The memory that all replicas reserve, in bytes.
     pub memory_bytes: u64,
-    /// The size of bundles, checkpoints and the states of keys, in bytes.
+    /// The size of bundles, checkpoints, saves, the states of keys, configs and secrets, in bytes.
     pub blob_bytes: u64,
     /// The size of the messages in mailboxes and inboxes, in bytes.
     pub mailbox_bytes: u64,
@@ -261,7 +261,7 @@ pub struct NamespaceSpec {
     /// The limits. They apply to every token, and to the namespace's agents.
     pub quota: NamespaceQuota,
     /// A label selector for the containers in which its agents may be placed, such as `quorate.team=shop`. It also applies to
-    /// the containers of pools and images. Replicas that are placed already do not move.
+    /// the containers of pools; for those of images, only its terms about the machine do. Replicas that are placed already do not move.
     pub containers: Constraints,
     /// The host names that its tokens may put into `expose.hosts`.
     #[schema(max_items = 64)]

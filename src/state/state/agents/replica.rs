@@ -53,10 +53,13 @@ impl State {
     pub(in crate::state) fn change_replica(&mut self, id: ReplicaId, change: impl FnOnce(&mut Replica)) {
         let agent = self.touch_agent(id.agent);
         if let Some(replica) = agent.and_then(|agent| agent.replicas.get_mut(id.ordinal)) {
-            let before = replica.earlier_restarts;
+            let (before, had_ended) = (replica.earlier_restarts, replica.ended.is_some());
             change(replica);
-            let after = replica.earlier_restarts;
+            let (after, has_ended) = (replica.earlier_restarts, replica.ended.is_some());
             self.index.restarts = self.index.restarts - u64::from(before) + u64::from(after);
+            if has_ended != had_ended {
+                self.count_ended_replica(id, has_ended);
+            }
         }
         self.note_replica(id);
     }

@@ -41,6 +41,12 @@ impl State {
         if let Some(agent) = self.agent(replica.agent).filter(|_| writer.is_none()) {
             self.check_blob_quota(&agent.spec.name, 0, bytes)?;
         }
+        if let Some(quota) = chunks.iter().map(|stored| stored.quota).min() {
+            match writer {
+                Some(_) => self.room_for_chunks(replica, bytes, quota)?,
+                None => self.check_unreserved(self.agent_name(replica), bytes, quota)?,
+            }
+        }
         // No single save is this large, so the earlier chunks are left over from failed ones.
         let max_bytes = if self.is_v4() {
             MAX_SAVE_ARCHIVE_BYTES

@@ -42,7 +42,10 @@ impl State {
         let is_short = self.blob_bytes() > quota / 5 * 4;
         self.saves
             .keys()
-            .filter_map(|replica| self.due_fold(*replica, now.max(self.now), is_short))
+            .filter_map(|replica| {
+                let is_short = is_short || self.is_short_of_blobs(*replica, quota);
+                self.due_fold(*replica, now.max(self.now), is_short)
+            })
             .collect()
     }
 
@@ -148,6 +151,12 @@ impl State {
                     .retain(|delta| delta.version > through && !planted!(SegmentCollectedEarly));
             }
         });
+        // A fold follows each addition to a history, and shows its real size.
+        if let Some(&Stored { quota, .. }) = stored.first()
+            && self.is_history_in_the_way(replica, quota)
+        {
+            self.trim_history(quota);
+        }
         Ok(Outcome::Done)
     }
 }

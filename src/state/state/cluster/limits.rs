@@ -1,7 +1,10 @@
 //! How full the limits on stored data are. Health, metrics and the dashboard all warn from this list.
 
 use crate::{
-    model::{MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, hub::MailboxId, save::MAX_SAVE_BYTES},
+    model::{
+        MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, Namespace, NamespaceName, hub::MailboxId,
+        save::MAX_SAVE_BYTES,
+    },
     state::{MAX_HUB_BYTES, MAX_KEY_MEMORY, State, bundles::MAX_BUNDLES},
 };
 
@@ -23,10 +26,18 @@ pub enum Limit {
     Timers,
     MailboxMessages,
     MailboxBytes,
+    /// The part of `blobs.quota` that the quotas of namespaces leave.
+    UnreservedBlobs,
+    /// The sum of those quotas. It is listed only if it exceeds `blobs.quota`.
+    PromisedBlobs,
+    /// Any quota of a namespace.
+    NamespaceQuota,
+    /// A namespace's share of any limit of the cluster.
+    NamespaceShare,
 }
 
 impl Limit {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 15] = [
         Self::BlobQuota,
         Self::Bundles,
         Self::Hub,
@@ -38,6 +49,10 @@ impl Limit {
         Self::Timers,
         Self::MailboxMessages,
         Self::MailboxBytes,
+        Self::UnreservedBlobs,
+        Self::PromisedBlobs,
+        Self::NamespaceQuota,
+        Self::NamespaceShare,
     ];
 
     /// Its label in metrics.
@@ -87,6 +102,26 @@ impl Limit {
                 "bytes",
                 "check its receiver and dead letters, or raise `mailbox.max_bytes`",
             ),
+            Self::UnreservedBlobs => (
+                "unreserved_blobs",
+                "bytes of blobs that are not reserved for namespaces",
+                "raise `blobs.quota` on the managers, or lower a namespace's `blob_bytes`",
+            ),
+            Self::PromisedBlobs => (
+                "promised_blobs",
+                "bytes for the quotas `blob_bytes` of its namespaces",
+                "one team can take the room of another, so raise `blobs.quota` on the managers, or lower those quotas",
+            ),
+            Self::NamespaceQuota => (
+                "namespace_quota",
+                "in its quota",
+                "free some, or ask an admin to raise it with `quorate namespace update`",
+            ),
+            Self::NamespaceShare => (
+                "namespace_share",
+                "in its share of the cluster's",
+                "delete those that are no longer needed",
+            ),
         }
     }
 }
@@ -97,6 +132,8 @@ enum Owner<'a> {
     Agent(&'a Name),
     Replica(&'a Name, u32),
     Mailbox(&'a MailboxId),
+    /// A namespace, with the name of the quota or the unit of the share.
+    Namespace(&'a NamespaceName, &'static str),
 }
 
 impl<'a> Owner<'a> {
@@ -131,12 +168,13 @@ impl LimitUsage<'_> {
         self.ratio() >= WARN_AT
     }
 
-    /// The name of the agent, or the address of the mailbox.
+    /// The name of the agent or namespace, or the address of the mailbox.
     pub fn name(&self, state: &State) -> Option<String> {
         match self.owner {
             Owner::Cluster => None,
             Owner::Agent(name) | Owner::Replica(name, _) => Some(name.to_string()),
             Owner::Mailbox(id) => state.address_of(id).map(|address| address.to_string()),
+            Owner::Namespace(name, _) => Some(name.to_string()),
         }
     }
 
@@ -147,8 +185,14 @@ impl LimitUsage<'_> {
             Owner::Agent(name) => format!("agent `{name}`"),
             Owner::Replica(name, ordinal) => format!("replica {name}/{ordinal}"),
             Owner::Mailbox(_) => format!("mailbox `{}`", self.name(state).unwrap_or_default()),
+            Owner::Namespace(name, _) => format!("namespace `{name}`"),
         };
         let ((_, unit, remedy), percent) = (self.limit.texts(), (100.0 * self.ratio()).floor());
+        let unit = match (self.owner, self.limit) {
+            (Owner::Namespace(_, field), Limit::NamespaceQuota) => format!("{unit} `{field}`"),
+            (Owner::Namespace(_, objects), _) => format!("{unit} {objects}"),
+            _ => unit.to_owned(),
+        };
         format!(
             "{owner} uses {} of {} {unit} ({percent} %): {remedy}",
             self.used, self.max
@@ -206,6 +250,24 @@ impl State {
                 owner.uses(Limit::MailboxBytes, used.bytes, policy.max_bytes.into()),
             ]
         });
-        cluster.into_iter().chain(saved).chain(keys).chain(mailboxes)
+        let promised = self.promised_blob_bytes();
+        let reserved = match self.unreserved_blobs(quota) {
+            Some((used, size)) => Some(Owner::Cluster.uses(Limit::UnreservedBlobs, used, size)),
+            None => (promised > quota).then(|| Owner::Cluster.uses(Limit::PromisedBlobs, promised, quota)),
+        };
+        let namespaces = self.namespaces().flat_map(move |one| self.namespace_limits(one));
+        let shared = cluster.into_iter().chain(reserved).chain(namespaces);
+        shared.chain(saved).chain(keys).chain(mailboxes)
+    }
+
+    /// The usage of a namespace's quotas, and of its shares of the limits that are at least half used.
+    #[doc(hidden)]
+    pub fn namespace_limits<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = LimitUsage<'a>> {
+        let owner = move |what| Owner::Namespace(&namespace.name, what);
+        let quotas = self.quota_usage(namespace).into_iter();
+        let quotas = quotas
+            .filter_map(move |(field, used, max)| Some(owner(field).uses(Limit::NamespaceQuota, used, max?)));
+        let shares = self.share_usage(namespace);
+        quotas.chain(shares.map(move |(unit, used, max)| owner(unit).uses(Limit::NamespaceShare, used, max)))
     }
 }

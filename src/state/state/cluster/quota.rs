@@ -5,7 +5,7 @@ use crate::model::{AgentSpec, Container};
 use crate::{
     command::Rejection,
     model::{
-        MAX_REPLICAS, ObjectKind,
+        Config, MAX_REPLICAS, ObjectKind, Secret,
         text::{byte_size, sanitize},
     },
     state::State,
@@ -33,6 +33,39 @@ pub const MAX_SPEC_TOTAL_BYTES: u64 = 1 << 30;
 /// The records of all containers together, in bytes of [`Container::bytes`], above which there are no new ones. Those
 /// that are there have bounds of their own, and no runner is kept out of its record for what others hold.
 pub const MAX_CONTAINER_TOTAL_BYTES: u64 = 1 << 30;
+
+/// The most inboxes.
+pub(in crate::state) const MAX_INBOXES: usize = 10_000;
+/// Above this many subscriptions in the cluster, no call adds one. Those of specs are bounded by the size of specs.
+pub(in crate::state) const MAX_SUBSCRIPTIONS_IN_ALL: usize = 100_000;
+/// The most agents with `container` settings. Each needs a pool, and a second one during an update.
+pub(in crate::state) const MAX_SERVICES: usize = 200;
+
+/// A limit of the whole cluster, of which a namespace may take only a share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::state) enum Shared {
+    Agents,
+    Replicas,
+    SpecBytes,
+    Images,
+    Services,
+    Bundles,
+    ConfigBytes,
+    Secrets,
+    Inboxes,
+    Subscriptions,
+    KeyMemory,
+}
+
+/// The bytes that a config counts towards limits.
+pub(in crate::state) fn config_size(config: &Config) -> u64 {
+    (config.name.len() + config.content_type.len() + config.value.len()) as u64
+}
+
+/// The bytes that a secret counts towards its namespace's quota.
+pub(in crate::state) fn secret_size(secret: &Secret) -> u64 {
+    (secret.name.len() + secret.sealed.bytes.len()) as u64
+}
 
 /// Refuses one more when there are `limit` already.
 pub(in crate::state) fn room(count: usize, limit: usize, kind: ObjectKind) -> Result<(), Rejection> {

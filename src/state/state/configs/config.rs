@@ -5,12 +5,11 @@ use std::{ops::Bound, sync::Arc};
 use crate::{
     command::{ConfigCommand, Outcome, Precondition, Rejection},
     model::{Config, Name, ObjectKind},
-    state::{Decision, State},
+    state::{
+        Decision, State,
+        cluster::quota::{Shared, config_size},
+    },
 };
-
-fn size(config: &Config) -> u64 {
-    (config.name.len() + config.content_type.len() + config.value.len()) as u64
-}
 
 impl State {
     pub(in crate::state) fn decide_config(&mut self, command: &ConfigCommand) -> Decision {
@@ -33,7 +32,13 @@ impl State {
                     updated_at: self.now,
                     unchanged_since: same.map(|old| old.unchanged_since.unwrap_or(old.version)),
                 };
-                self.config_bytes = self.config_bytes_after(old.as_deref().map_or(0, size), size(&config))?;
+                let (before, after) = (old.as_deref().map_or(0, config_size), config_size(&config));
+                if self.is_v4() {
+                    self.check_blob_quota(name, before, after)?;
+                    self.check_share(name, Shared::ConfigBytes, after.saturating_sub(before))?;
+                }
+                self.config_bytes = self.config_bytes_after(before, after)?;
+                self.count_config(name, old.as_deref(), Some(&config));
                 self.configs.insert(name.clone(), Arc::new(config));
                 Ok(Outcome::ConfigPut {
                     created: old.is_none(),
@@ -50,7 +55,8 @@ impl State {
             kind: ObjectKind::Config,
             name: name.to_string(),
         })?;
-        self.config_bytes -= size(&old);
+        self.config_bytes -= config_size(&old);
+        self.count_config(name, Some(&old), None);
         self.configs.remove(name);
         Ok(Outcome::Done)
     }
@@ -69,6 +75,6 @@ impl State {
     }
 
     pub(in crate::state) fn config_bytes_counted(&self) -> u64 {
-        self.configs.values().map(|c| size(c)).sum()
+        self.configs.values().map(|c| config_size(c)).sum()
     }
 }

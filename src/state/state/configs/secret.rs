@@ -7,7 +7,7 @@ use crate::{
     model::{InputKey, Name, ObjectKind, Sealed, Secret},
     state::{
         Decision, State,
-        cluster::quota::{MAX_SECRETS, room},
+        cluster::quota::{MAX_SECRETS, Shared, room, secret_size},
     },
 };
 
@@ -31,13 +31,10 @@ impl State {
                     return Err(Rejection::Condition { current });
                 }
                 let sealed = self.readable(sealed)?;
-                self.secrets.insert(
-                    name.clone(),
-                    Arc::new(Secret {
-                        sealed,
-                        ..(*known).clone()
-                    }),
-                );
+                self.store_secret(Secret {
+                    sealed,
+                    ..(*known).clone()
+                });
                 Ok(Outcome::Done)
             }
         }
@@ -48,6 +45,7 @@ impl State {
         condition.check(version)?;
         if version.is_none() {
             room(self.secrets.len(), MAX_SECRETS, ObjectKind::Secret)?;
+            self.check_share(name, Shared::Secrets, 1)?;
         }
         // The proposer sends the stored ciphertext again if the value is the same.
         let same = self
@@ -61,9 +59,19 @@ impl State {
             updated_at: self.now,
             unchanged_since: same.map(|old| old.unchanged_since.unwrap_or(old.version)),
         };
-        self.secrets.insert(name.clone(), Arc::new(secret));
+        if self.is_v4() {
+            let before = self.secrets.get(name).map_or(0, |old| secret_size(old));
+            self.check_blob_quota(name, before, secret_size(&secret))?;
+        }
+        self.store_secret(secret);
         self.input_changed(&InputKey::Secret(name.clone()));
         Ok(Outcome::Done)
+    }
+
+    fn store_secret(&mut self, secret: Secret) {
+        let secret = Arc::new(secret);
+        let old = self.secrets.insert(secret.name.clone(), secret.clone());
+        self.count_secret(&secret.name, old.as_deref(), Some(&secret));
     }
 
     fn delete_secret(&mut self, name: &Name, condition: &Precondition) -> Decision {
@@ -74,7 +82,8 @@ impl State {
                 agent.spec.name
             )));
         }
-        self.secrets.remove(name);
+        let old = self.secrets.remove(name);
+        self.count_secret(name, old.as_deref(), None);
         Ok(Outcome::Done)
     }
 

@@ -13,11 +13,11 @@ use crate::{
         ONE_WRITER, Pool, PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key,
         sha256_of, split_image_key,
     },
-    state::{Decision, Index, State, cluster::quota::MAX_POOLS},
+    state::{
+        Decision, Index, State,
+        cluster::quota::{MAX_POOLS, MAX_SERVICES},
+    },
 };
-
-/// The most agents with `container` settings. Each needs a pool, and a second one during an update.
-const MAX_SERVICES: usize = 200;
 
 impl State {
     /// The most pools. Version 3 has room for the agents that need one each.

@@ -74,7 +74,29 @@ pub(super) fn render(
         "container",
         full.map(|one| (&one.name, 1)),
     );
+    // A namespace has no id that could take the place of its name.
+    if has_names {
+        add_namespaces(&mut text, state);
+    }
     text
+}
+
+/// The number of namespaces is bounded, so all of them are listed.
+fn add_namespaces(text: &mut String, state: &State) {
+    let all = Vec::from_iter(state.namespaces().map(|one| (&one.name, state.quota_usage(one))));
+    for ((name, help), is_limit) in [(health::NAMESPACE_USAGE, false), (health::NAMESPACE_QUOTA, true)] {
+        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
+        for (namespace, quotas) in &all {
+            for (quota, used, limit) in *quotas {
+                if let Some(value) = if is_limit { limit } else { Some(used) } {
+                    let _ = writeln!(
+                        text,
+                        "{name}{{namespace=\"{namespace}\",quota=\"{quota}\"}} {value}"
+                    );
+                }
+            }
+        }
+    }
 }
 
 /// Names and ids have no character that would need escaping in a label.

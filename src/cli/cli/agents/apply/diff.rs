@@ -5,18 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Files;
+use super::{Files, fit};
 use crate::{
     cli::{CliError, Context},
     terminal::error::FAILED,
 };
 
-/// Exits with 1 if anything differs, as `diff` does.
+/// Exits with 1 if anything differs, as `diff` does. It also reports if `apply` would exceed a quota.
 pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
-    let mut differs = false;
+    let (mut differs, mut all) = (false, Vec::new());
     for object in files.prepare(&context.client, false).await? {
-        let (kind, name) = object.called();
         let found = object.found(&context.client).await?;
+        all.push((object, found));
+    }
+    for (object, found) in &all {
+        let (kind, name) = object.called();
         let mut fields = BTreeMap::new();
         let new = found.is_none();
         match found {
@@ -40,6 +43,10 @@ pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), 
             &text,
             &json!({"kind": kind, "name": name, "new": new, "fields": fields}),
         )?;
+    }
+    if differs && let Err(error) = fit::within_quotas(&context.client, all).await {
+        // Scripts read 1 as "differs", so the exit code stays.
+        error.print();
     }
     CliError::exit(if differs { FAILED } else { 0 })
 }

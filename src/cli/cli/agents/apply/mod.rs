@@ -1,12 +1,14 @@
 //! `quorate apply` and `quorate diff`: files with several agents and configs, and Compose files.
 //!
-//! All files are read and checked before anything is sent. The objects are then changed one by one, configs and secrets first, so a
-//! failure may leave a part done; the same command does the rest. Nothing is ever removed, and an agent keeps its uploaded
-//! code unless its spec sets `bundles`.
+//! All files are read, and checked against the quotas, before any object is changed. The objects are then changed one by one, configs
+//! and secrets first, so a failure may leave a part done; the same command does the rest. Nothing is ever removed, and an agent
+//! keeps its uploaded code unless its spec sets `bundles`.
 
 mod bundles;
 mod compose_args;
 mod diff;
+mod fit;
+pub(in crate::cli) mod quota;
 mod source;
 
 use std::{
@@ -20,8 +22,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::compose_args::ComposeArgs;
 pub(in crate::cli) use self::diff::diff;
+use self::{compose_args::ComposeArgs, fit::Found, quota::Origin};
 use super::{
     Replacement,
     data_loss::{DiscardArgs, Invocation},
@@ -113,6 +115,7 @@ enum Object {
         wave: usize,
         /// The single files of a Compose project that are copied into its containers.
         copied_files: Vec<String>,
+        origin: Origin,
     },
 }
 
@@ -176,6 +179,7 @@ fn objects(
             keeps_bundles,
             wave: 0,
             copied_files: Vec::new(),
+            origin: Origin::SpecFile,
         });
     }
     Ok(all)
@@ -228,6 +232,7 @@ impl Files {
                     keeps_bundles: false,
                     wave,
                     copied_files,
+                    origin: Origin::Compose,
                 }),
         );
         all.sort_by_key(|object| matches!(object, Object::Agent { .. }));
@@ -361,8 +366,8 @@ impl Object {
 }
 
 impl Apply {
-    /// Each object with its present version. Fails before anything is changed if an update would delete data.
-    async fn review(&self, client: &Client) -> Result<Vec<(Object, Option<Replacement>)>, CliError> {
+    /// Each object with its present version. Fails before anything is changed if an update would delete data or exceed a quota.
+    async fn review(&self, client: &Client) -> Result<Vec<Found>, CliError> {
         let mut all = Vec::new();
         for object in self.files.prepare(client, !self.dry_run).await? {
             let found = object.found(client).await?;
@@ -377,7 +382,7 @@ impl Apply {
             }
             all.push((object, found));
         }
-        Ok(all)
+        fit::within_quotas(client, all).await
     }
 }
 

@@ -81,7 +81,7 @@ impl State {
     #[doc(hidden)]
     pub fn namespace_usage(&self, name: &str) -> NamespaceUsage {
         let held = self.index.namespaces.get(name);
-        held.map(|held| held.usage).unwrap_or_default()
+        held.map(|held| self.usage_in(held)).unwrap_or_default()
     }
 
     /// The objects with a namespace's prefix, whether or not it exists, with at most `listed` names of each kind.

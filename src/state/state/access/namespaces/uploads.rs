@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::Rejection,
     model::{BundleId, NamespaceName, Revision, Scope, named::named},
-    state::State,
+    state::{State, cluster::quota::Shared},
 };
 
 /// The most scopes that are recorded for one bundle. The oldest one is dropped, and has to upload the bundle again.
@@ -114,12 +114,27 @@ impl State {
             let held = self
                 .holdings(name.as_str())
                 .and_then(|held| held.bundles.get(&id));
-            match self.check_blob_quota(name.as_str(), held.map_or(0, |held| held.bytes), bytes) {
+            let fits = self
+                .check_blob_quota(name.as_str(), held.map_or(0, |held| held.bytes), bytes)
+                .and_then(|()| self.check_share(name.as_str(), Shared::Bundles, held.is_none().into()));
+            match fits {
                 Ok(()) => return Ok(Some(name.clone())),
                 Err(why) => refusal = refusal.or(Some(why)),
             }
         }
         refusal.map_or(Ok(None), Err)
+    }
+
+    /// Checks that the rest of a scoped upload takes no room that is reserved for other namespaces. `payer` is that of a new upload.
+    pub(in crate::state) fn room_for_upload(
+        &self,
+        id: BundleId,
+        payer: Option<&NamespaceName>,
+        rest: u64,
+        quota: u64,
+    ) -> Result<(), Rejection> {
+        let payer = payer.or_else(|| self.uploads.get(&id)?.payer.as_ref());
+        payer.map_or(Ok(()), |name| self.room_without_quota(name.as_str(), rest, quota))
     }
 
     pub(in crate::state) fn claim_part(

@@ -10,18 +10,30 @@ use imbl::{OrdMap, OrdSet, Vector};
 use super::{Upload, owned};
 use crate::{
     model::{
-        Agent, AgentId, AgentSpec, Bundle, BundleId, Event, Migration, MigrationId, Name, NamespaceName,
-        NamespaceUsage,
+        Agent, AgentId, AgentSpec, Bundle, BundleId, Config, Desired, Event, Migration, MigrationId, Name,
+        NamespaceName, NamespaceUsage, ReplicaId, Secret,
         hub::{DeadLetter, MailboxId},
         name_prefix,
     },
-    state::{Mailbox, State, bundles::pinned_by},
+    state::{
+        Mailbox, State,
+        bundles::pinned_by,
+        cluster::quota::{config_size, secret_size},
+    },
 };
 
 /// The usage and the indexed objects of one namespace.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::state) struct Holdings {
+    /// With the finished jobs, and without configs and secrets. [`State::usage_in`] returns what counts towards the quotas.
     pub(super) usage: NamespaceUsage,
+    /// The part of `usage` that belongs to finished jobs.
+    finished: NamespaceUsage,
+    pub(super) config_bytes: u64,
+    pub(super) secrets: u64,
+    secret_bytes: u64,
+    pub(super) spec_bytes: u64,
+    pub(super) key_memory: u64,
     /// The bundles that count against its quota: those of its agents' generations, and its uploads that await a deploy.
     pub(super) bundles: OrdMap<BundleId, HeldBundle>,
     pub(super) dead_letters: OrdSet<u64>,
@@ -59,13 +71,40 @@ pub(super) fn usage_of(spec: &AgentSpec) -> NamespaceUsage {
     }
 }
 
+fn count_usage(total: &mut NamespaceUsage, own: NamespaceUsage, step: Step) {
+    total.agents = step(total.agents, own.agents);
+    total.replicas = step(total.replicas, own.replicas);
+    total.cpu_millis = step(total.cpu_millis, own.cpu_millis);
+    total.memory_bytes = step(total.memory_bytes, own.memory_bytes);
+}
+
+/// Whether a spec is that of a job without a schedule. A scheduled job keeps its part of the quota, so that its runs can start.
+pub(super) fn is_one_off(spec: &AgentSpec) -> bool {
+    spec.is_job() && spec.schedule.is_none()
+}
+
+fn is_stopped(agent: &Agent) -> bool {
+    matches!(agent.desired, Desired::Stopped | Desired::Removed)
+}
+
+/// The ordinals of the wanted replicas that have not ended.
+fn unfinished(agent: &Agent) -> impl Iterator<Item = u32> {
+    let replicas = (1..=agent.spec.replicas).zip(agent.replicas.iter());
+    replicas.filter_map(|(ordinal, replica)| replica.ended.is_none().then_some(ordinal))
+}
+
+/// Whether an agent is a job that runs again only on request.
+pub(super) fn is_finished(agent: &Agent) -> bool {
+    is_one_off(&agent.spec) && (is_stopped(agent) || unfinished(agent).next().is_none())
+}
+
 impl Holdings {
     fn count_agent(&mut self, agent: &Agent, step: Step, tables: BundleTables<'_>) {
-        let (total, own) = (&mut self.usage, usage_of(&agent.spec));
-        total.agents = step(total.agents, own.agents);
-        total.replicas = step(total.replicas, own.replicas);
-        total.cpu_millis = step(total.cpu_millis, own.cpu_millis);
-        total.memory_bytes = step(total.memory_bytes, own.memory_bytes);
+        count_usage(&mut self.usage, usage_of(&agent.spec), step);
+        if is_finished(agent) {
+            count_usage(&mut self.finished, usage_of(&agent.spec), step);
+        }
+        self.spec_bytes = step(self.spec_bytes, agent.spec_bytes());
         for id in pinned_by(agent) {
             self.count_bundle(name_prefix(&agent.spec.name), id, |pins| step(pins, 1), tables);
         }
@@ -88,6 +127,11 @@ impl Holdings {
             self.usage.blob_bytes += bytes;
             self.bundles.insert(id, HeldBundle { pins, bytes });
         }
+    }
+
+    fn count_secret(&mut self, secret: &Secret, step: Step) {
+        self.secrets = step(self.secrets, 1);
+        self.secret_bytes = step(self.secret_bytes, secret_size(secret));
     }
 
     fn add_dead_letter(&mut self, dead: &DeadLetter) {
@@ -119,6 +163,16 @@ impl State {
         self.index.namespaces.get(name_prefix(name))
     }
 
+    /// The usage that counts towards the quotas. The index is the same at every cluster version, so the difference is made here.
+    pub(super) fn usage_in(&self, held: &Holdings) -> NamespaceUsage {
+        let mut usage = held.usage;
+        if self.is_v4() {
+            count_usage(&mut usage, held.finished, u64::wrapping_sub);
+            usage.blob_bytes += held.config_bytes + held.secret_bytes;
+        }
+        usage
+    }
+
     /// The size of the messages of the namespace that owns a name, or zero if there is none.
     pub(in crate::state) fn namespace_mailbox_bytes(&self, name: &str) -> u64 {
         self.holdings(name).map_or(0, |held| held.usage.mailbox_bytes)
@@ -133,6 +187,52 @@ impl State {
     pub(in crate::state) fn uncount_agent(&mut self, agent: &Agent) {
         if let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name) {
             held.count_agent(agent, u64::wrapping_sub, (&self.bundles, &self.uploads));
+        }
+    }
+
+    /// Counts a job as finished, or as running again, after one of its replicas has ended or has been revived.
+    pub(in crate::state) fn count_ended_replica(&mut self, id: ReplicaId, has_ended: bool) {
+        if let Some(agent) = self.agents.get(&id.agent)
+            && is_one_off(&agent.spec)
+            && !is_stopped(agent)
+            && id.ordinal <= agent.spec.replicas
+            && let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name)
+            && unfinished(agent).all(|ordinal| ordinal == id.ordinal)
+        {
+            let step: Step = if has_ended {
+                u64::wrapping_add
+            } else {
+                u64::wrapping_sub
+            };
+            count_usage(&mut held.finished, usage_of(&agent.spec), step);
+        }
+    }
+
+    /// Counts the creation, replacement or deletion of a config.
+    pub(in crate::state) fn count_config(&mut self, name: &str, old: Option<&Config>, new: Option<&Config>) {
+        if let Some(held) = entry(&mut self.index.namespaces, name) {
+            held.config_bytes = held.config_bytes + new.map_or(0, config_size) - old.map_or(0, config_size);
+        }
+    }
+
+    /// Counts the creation, replacement or deletion of a secret.
+    pub(in crate::state) fn count_secret(&mut self, name: &str, old: Option<&Secret>, new: Option<&Secret>) {
+        if let Some(held) = entry(&mut self.index.namespaces, name) {
+            old.into_iter()
+                .for_each(|old| held.count_secret(old, u64::wrapping_sub));
+            new.into_iter()
+                .for_each(|new| held.count_secret(new, u64::wrapping_add));
+        }
+    }
+
+    /// Counts a change in the memory of an agent's keys and timers.
+    pub(in crate::state) fn count_key_memory(&mut self, agent: AgentId, before: u64, after: u64) {
+        if before != after
+            && !self.namespaces.is_empty()
+            && let Some(agent) = self.agents.get(&agent)
+            && let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name)
+        {
+            held.key_memory = held.key_memory + after - before;
         }
     }
 
@@ -220,7 +320,7 @@ impl State {
     ) -> OrdMap<NamespaceName, Holdings> {
         let mut all = OrdMap::new();
         for name in names {
-            all.insert(name.clone(), self.count_agents_and_inboxes(name, agents));
+            all.insert(name.clone(), self.count_named_objects(name, agents));
         }
         if all.is_empty() {
             return all;
@@ -250,18 +350,28 @@ impl State {
         all
     }
 
-    fn count_agents_and_inboxes(&self, name: &NamespaceName, agents: &OrdMap<Name, AgentId>) -> Holdings {
+    fn count_named_objects(&self, name: &NamespaceName, agents: &OrdMap<Name, AgentId>) -> Holdings {
         let mut held = Holdings::default();
         for agent in owned(agents, name, None).filter_map(|(_, id)| self.agents.get(id)) {
             held.count_agent(agent, u64::wrapping_add, (&self.bundles, &self.uploads));
-            let states = self.key_store(agent.id).map_or(0, |store| store.usage().bytes);
-            held.usage.blob_bytes += states + self.checkpoint_bytes(agent.id);
+            let keys = self
+                .key_store(agent.id)
+                .map(|store| store.usage())
+                .unwrap_or_default();
+            held.usage.blob_bytes += keys.bytes + self.checkpoint_bytes(agent.id);
+            held.key_memory += keys.memory;
             for (_, mailbox) in self.mailboxes_of(agent.id) {
                 held.usage.mailbox_bytes += mailbox.usage().bytes;
             }
         }
         for (_, inbox) in self.inboxes_of(name) {
             held.usage.mailbox_bytes += inbox.usage().bytes;
+        }
+        for (_, config) in owned(&self.configs, name, None) {
+            held.config_bytes += config_size(config);
+        }
+        for (_, secret) in owned(&self.secrets, name, None) {
+            held.count_secret(secret, u64::wrapping_add);
         }
         held
     }

@@ -97,7 +97,7 @@ impl State {
         work.spend(1 + commit.set_timers.len() + commit.cancel_timers.len());
         let (agent, owner) = self.resolve_owner(who, commit.key.as_ref())?;
         self.check_preconditions(who, (&agent, &owner), commit)?;
-        self.check_blobs(stored, commit.state.as_ref())?;
+        self.check_blobs(&agent, stored, commit.state.as_ref())?;
         let timers = self.timer_updates(agent.id, &owner, commit);
         self.room_for_commit((&agent, &owner), commit, &timers)?;
 
@@ -178,7 +178,12 @@ impl State {
     }
 
     /// Checks that the managers still have the blobs, and that the one of `state` fits the quota.
-    pub(super) fn check_blobs(&self, stored: &[Stored], state: Option<&StateValue>) -> Result<(), HubError> {
+    pub(super) fn check_blobs(
+        &self,
+        agent: &Agent,
+        stored: &[Stored],
+        state: Option<&StateValue>,
+    ) -> Result<(), HubError> {
         for one in stored {
             if one.as_of < self.collected {
                 return Err(
@@ -186,8 +191,10 @@ impl State {
                 );
             }
             if matches!(state, Some(StateValue::Packed(blob, _)) if *blob == one.blob) {
-                let room = self.room_for_blobs(one.blob.weight(), one.quota);
-                room.map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
+                let bytes = one.blob.weight();
+                self.room_for_blobs(bytes, one.quota)
+                    .and_then(|()| self.room_without_quota(&agent.spec.name, bytes, one.quota))
+                    .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
             }
         }
         Ok(())

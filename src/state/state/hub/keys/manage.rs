@@ -87,7 +87,7 @@ impl State {
         stored: &[Stored],
     ) -> Result<Outcome, HubError> {
         require_keyed(agent, owner)?;
-        self.check_blobs(stored, Some(state))?;
+        self.check_blobs(agent, stored, Some(state))?;
         let store = self.key_store(agent.id);
         let old = store.and_then(|store| Some(KeyUsage::of_state(owner, &store.value(store.record(owner)?))));
         self.room_for_keys(agent, old.unwrap_or_default(), KeyUsage::of_state(owner, state))?;

@@ -28,7 +28,7 @@ use crate::{
         Agent, AgentId, ObjectKind, Timestamp,
         hub::{HubError, HubErrorKind, KeyPolicy},
     },
-    state::{Index, State},
+    state::{Index, State, cluster::quota::Shared},
 };
 
 /// The memory that the keys, states and timers of all agents may use.
@@ -81,8 +81,9 @@ impl State {
             index.wakes.extend(store.wake().map(|wake| (wake, agent)));
         }
         let (added, emptied) = store.take_pack_changes();
-        let bytes = store.usage().bytes;
+        let KeyUsage { bytes, memory, .. } = store.usage();
         self.count_data(agent, used.bytes, bytes);
+        self.count_key_memory(agent, used.memory, memory);
         added.iter().for_each(|pack| self.index.note_blob(*pack));
         emptied.iter().for_each(|pack| self.index.forget_blob(*pack));
         if !(added.is_empty() && emptied.is_empty()) {
@@ -111,6 +112,7 @@ impl State {
             return;
         };
         self.count_data(agent, store.usage().bytes, 0);
+        self.count_key_memory(agent, store.usage().memory, 0);
         let index = &mut self.index.hub.keys;
         index.usage = index.usage - store.usage();
         store.wake().and_then(|wake| index.wakes.remove(&(wake, agent)));
@@ -173,7 +175,9 @@ impl State {
                 )));
             }
         }
-        self.check_blob_quota(&agent.spec.name, old.bytes, new.bytes)
+        let (name, memory) = (&agent.spec.name, new.memory.saturating_sub(old.memory));
+        self.check_blob_quota(name, old.bytes, new.bytes)
+            .and_then(|()| self.check_share(name, Shared::KeyMemory, memory))
             .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
         if new.memory > old.memory && all.memory > MAX_KEY_MEMORY {
             let (limit, _) = self.quota_sizes(MAX_KEY_MEMORY, MAX_KEY_MEMORY);

@@ -55,11 +55,11 @@ pub(super) fn attention(
     }
     found.check_scope(state, &Scope::default(), digests, output);
     found.check_engines_and_pools(state);
-    found.check_limits(state, quota);
+    found.check_limits(state, state.limit_usage(quota));
     found.finish()
 }
 
-/// Like [`attention`], but only the problems of a scope's agents and mailboxes.
+/// Like [`attention`], but only the problems of a scope's agents, mailboxes and quotas.
 pub(super) fn attention_in(
     state: &State,
     scope: &Scope,
@@ -75,6 +75,11 @@ pub(super) fn attention_in(
     };
     found.check_stops_in(state, scope);
     found.check_scope(state, scope, digests, output);
+    let namespaces = scope
+        .namespaces()
+        .iter()
+        .filter_map(|name| state.namespace(name.as_str()));
+    found.check_limits(state, namespaces.flat_map(|one| state.namespace_limits(one)));
     found.finish()
 }
 
@@ -403,14 +408,21 @@ impl Findings<'_> {
         }
     }
 
-    fn check_limits(&mut self, state: &State, quota: u64) {
-        for usage in state.limit_usage(quota).filter(LimitUsage::is_near) {
+    fn check_limits<'a>(&mut self, state: &State, limits: impl Iterator<Item = LimitUsage<'a>>) {
+        for usage in limits.filter(LimitUsage::is_near) {
             let problem = match usage.limit {
                 // These are already listed as full.
                 Limit::Hub if state.is_hub_full() => continue,
                 Limit::MailboxMessages | Limit::MailboxBytes if usage.ratio() >= 0.9 => continue,
                 Limit::MailboxMessages | Limit::MailboxBytes => Type::MailboxNearLimit,
-                Limit::BlobQuota | Limit::Bundles | Limit::Hub | Limit::KeyMemory => Type::ClusterNearLimit,
+                Limit::BlobQuota
+                | Limit::Bundles
+                | Limit::Hub
+                | Limit::KeyMemory
+                | Limit::UnreservedBlobs
+                | Limit::PromisedBlobs
+                | Limit::NamespaceQuota
+                | Limit::NamespaceShare => Type::ClusterNearLimit,
                 Limit::StateDirectory
                 | Limit::Checkpoint
                 | Limit::Keys

@@ -1,5 +1,8 @@
 //! Tests of the quotas of namespaces.
 
+mod rules;
+mod tables;
+
 use serde_json::json;
 
 use super::fixture::{
@@ -137,7 +140,7 @@ fn uploads_bundles_and_states_count_against_the_blob_quota() {
 }
 
 #[test]
-fn the_blob_quota_rejects_no_last_save_and_no_state_directory() {
+fn the_blob_quota_rejects_no_last_checkpoint_and_before_version_4_no_state_directory() {
     let mut bench = StateFixture::with_teams();
     bench.run_named(1, "shop-web");
     limit(&mut bench, json!({"blob_bytes": 0}));
