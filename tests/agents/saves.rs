@@ -22,6 +22,11 @@ fn run(name: &str) {
 }
 
 #[test]
+fn a_replica_goes_back_to_an_earlier_save() {
+    run("test_history");
+}
+
+#[test]
 #[ignore = "make test-system: needs root"]
 fn sqlite_survives_its_machine() {
     require_root();

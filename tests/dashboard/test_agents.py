@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+import time
 from pathlib import Path
 from typing import Any
 
@@ -208,6 +209,52 @@ class Agents(ActionTest):
         choose(page, "Actions for kept/1", "Cancel migration")
         self.submit(page, "Keep the replica in place", f"quorate migration cancel {migration}")
         until("it is undone", lambda: self.client.api("GET", f"migrations/{migration}")["step"] == "undone")
+
+    def test_a_save_is_browsed_and_restored_from_the_timeline(self) -> None:
+        def run(script: str) -> str:
+            return self.cluster.cli("agent", "exec", "diary", "--", "sh", "-c", f"cd $QUORATE_STATE_DIR; {script}")
+
+        self.cluster.deploy("diary", command="sleep", args=["3600"], checkpoint={"directory": True})
+        self.addCleanup(self.client.remove, "diary")
+        run("echo good > page")
+        self.cluster.cli("agent", "pause", "diary", "--wait")
+        version = self.client.saves("diary")[-1]["version"]
+        self.cluster.cli("agent", "resume", "diary", "--wait")
+        run("echo bad > page")
+        until("it has saved again", lambda: self.client.saves("diary")[-1]["version"] > version)
+
+        page = self.open("/agents/diary", role="operator")
+        expect(page.locator(".stat", has_text="Lag")).to_contain_text(re.compile(r"\d (µs|ms|s)"))
+        page.get_by_role("link", name=re.compile(r"^Files .*KiB")).click()
+        page.get_by_role("link", name=str(version), exact=True).click()
+        page.get_by_role("table", name="Files").get_by_role("button", name="Download").click()
+        with page.expect_download() as download:
+            self.submit(page, "Download", f"quorate agent files diary ./page --at {version} --out ./page")
+        self.assertEqual(download.value.path().read_text(), "good\n")
+        self.assert_accessible(page)
+
+        # The mark of a minute stands for its last save.
+        page.get_by_role("group", name="Last hour").get_by_role("button").last.click()
+        expect(page.get_by_role("dialog")).to_contain_text("quorate agent restore diary --to ")
+        page.keyboard.press("Escape")
+        choose(page, f"Actions for checkpoint {version}", "Restore")
+        self.submit(page, "Restore", f"quorate agent restore diary --to {version}")
+        expect(page.get_by_role("table", name="Checkpoints")).to_contain_text(f"Restored from {version}")
+        self.wait_for_state("diary", "running")
+        self.assertEqual(run("cat page"), "good\n")
+
+    def test_the_page_has_the_url_and_the_time_of_the_current_generation(self) -> None:
+        spec = {"wait": False, "constraints": "zone=nowhere", "expose": {"protocol": "http"}}
+        self.cluster.deploy("site", **spec)
+        self.addCleanup(self.client.remove, "site")
+        created = self.client.agent("site")["deployed_at"]
+        until("a second has passed", lambda: time.time() * 1000 > created + 1000)
+        self.cluster.deploy("site", env={"VERSION": "2"}, **spec)
+        updated = next(one["until"] for one in self.client.api("GET", "agents/site/history")["items"] if one["until"])
+        page = self.open("/agents/site")
+        expect(page.locator(".page-header")).to_contain_text(self.client.api("GET", "gateway/agents/site")["url"])
+        shown = page.locator(".stat", has_text="Deployed").locator("time")
+        expect(shown).to_have_attribute("title", re.compile(rf":\d\d:{updated // 1000 % 60:02}\b"))
 
     def test_checkpoints_are_downloaded_and_deleted(self) -> None:
         self.cluster.deploy("saved", wait=False, constraints="zone=nowhere")

@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime, timedelta
 from os import PathLike
 from typing import Any
 
@@ -17,6 +18,7 @@ from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
 from ._namespace import AGENT_ID, Prefix
+from ._saves import Restore, download_file
 from ._stream import Stream
 from ._threads import pause
 from ._wait import Deployment
@@ -27,6 +29,7 @@ KEYS_PAGE = 500
 NAMESPACED_KINDS = ("agent", "config", "secret", "placement", "checkpoint", "migration", "mailbox", "message")
 
 Object = dict[str, Any]
+SaveChoice = int | str | datetime | timedelta
 
 
 class Inbox(Mailbox):
@@ -63,6 +66,14 @@ class Inbox(Mailbox):
     def delete(self) -> None:
         """Deletes the inbox. What waits in it becomes dead letters."""
         self._transport.call(Call("DELETE", self._mailbox.rstrip("/"), headers=_once()))
+
+
+def _save_choice(save: SaveChoice | None) -> str | None:
+    if isinstance(save, timedelta):
+        return f"{round(save.total_seconds() * 1000)}ms ago"
+    if isinstance(save, datetime):
+        return save.astimezone().isoformat()
+    return None if save is None else str(save)
 
 
 def _once() -> dict[str, str]:
@@ -124,7 +135,7 @@ class Client(Sender):
             body, headers = encode(body), {**headers, **JSON}
         return self._transport.call(Call(method, API + path, query, body, headers)).json()
 
-    def _all(self, path: str, at_most: int | None = None, **query: object) -> list[Object]:
+    def _all(self, path: str, /, at_most: int | None = None, **query: object) -> list[Object]:
         items: list[Object] = []
         while True:
             page = self.api("GET", path, **query)
@@ -236,6 +247,40 @@ class Client(Sender):
     def remove(self, name: str) -> None:
         """Stops an agent, and forgets it with its checkpoints."""
         self.api("DELETE", self._agent_path(name))
+
+    def saves(self, name: str, *, replica: int | None = None) -> list[Object]:
+        """The saves and other checkpoints of an agent, or of one of its replicas, oldest first."""
+        return self._all(f"{self._agent_path(name)}/checkpoints", digests=False, replica=replica, limit=1000)
+
+    def restore(self, name: str, to: SaveChoice, *, replica: int | None = None, wait: float = 900) -> Object:
+        """Restarts a replica from an earlier save, and waits up to `wait` seconds until it runs. With 0, it does not wait.
+
+        `to` is a version, a `datetime`, an age as a `timedelta`, or a text such as `"10m ago"`. A time outside the history raises
+        `NotFound`, which names the nearest saves. The result has the chosen `save` and, after a wait, the version of the `replaced`
+        one, whose restore undoes this. A job or a stopped replica is restored at its next start.
+        """
+        path, choice, deadline = self._agent_path(name), _save_choice(to), time.monotonic() + wait
+        agent = self.api("GET", path)
+        if replica is None and agent["spec"]["replicas"] > 1 and not str(choice).isdigit():
+            raise ValueError(f"agent {name} has several replicas, each with its own files: choose one with `replica`")
+        accepted = dict(self.api("POST", f"{path}/restore", {"to": choice, "replica": replica}))
+        restore = Restore(accepted)
+        if not wait or not restore.restarts(agent):
+            return accepted
+        while not restore.is_done(agent := self._deployed(agent["id"], deadline), time.monotonic()):
+            if time.monotonic() >= deadline:
+                raise TimeoutError(f"agent {name} is not restored after {wait} s; the restore continues: {agent['reason']}")
+            pause(0.1)
+        return {**accepted, "replaced": restore.replaced(self.saves(name, replica=accepted["save"]["replica"]))}
+
+    def files(self, name: str, path: str = "", *, at: SaveChoice | None = None, replica: int | None = None) -> list[Object]:
+        """The entries at and below `path` in a save. `at` chooses it as in `restore`, and defaults to the latest."""
+        return self._all(f"{self._agent_path(name)}/files", path=path, at=_save_choice(at), replica=replica, limit=1000)
+
+    def download_file(self, name: str, path: str, to: File, *, at: SaveChoice | None = None, replica: int | None = None) -> int:
+        """Writes a file of a save, or a tar archive of a directory, to the file `to`. Returns the version of the save."""
+        query = {"path": path, "at": _save_choice(at), "replica": replica}
+        return download_file(self._transport, f"{API}{self._agent_path(name)}/files/content", query, to)
 
     def emergency_stop(self, reason: str, *, selector: str = "", all: bool = False, dry_run: bool = False) -> Object:
         """Pauses the agents that match `selector`, or `all` agents. It returns before their processes have stopped.

@@ -11,7 +11,7 @@ use axum::{
 use super::{
     App, Routes,
     openapi::parameters::{
-        Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, Paged, WithDigests,
+        Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, OnlyReplica, Paged, WithDigests,
     },
     request::{
         context::{self, Origin, RequestContext},
@@ -48,19 +48,27 @@ pub(super) fn routes(routes: Routes) -> Routes {
 /// up to 4 s on that, newest first, and leaves the others empty; a repeated request continues.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.list",
-    params(("name" = Name, Path, description = "name or id"), Fresh, Paged, WithDigests),
+    params(("name" = Name, Path, description = "name or id"), Fresh, Paged, WithDigests, OnlyReplica),
     responses((status = 200, body = List<CheckpointView>), (status = 404, description = "`not_found`: there is no such agent")))]
 pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let (name, params): (Name, _) = (
         call.name_in(Agent::AT)?,
-        call.params(&["consistency", "min_revision", "limit", "continue", "digests"])?,
+        call.params(&[
+            "consistency",
+            "min_revision",
+            "limit",
+            "continue",
+            "digests",
+            "replica",
+        ])?,
     );
     let paging = Paging::of(&params)?;
     let (after, view) = (paging.after::<Revision>()?, app.view(&params).await?);
     let agent = resource::named::<Agent>(&view, &name)?.id;
     let mut all = all_of(&view.state, agent);
-    all.retain(|one| Some(one.version) > after);
+    let replica: Option<u32> = params.parse("replica", "a number")?;
+    all.retain(|one| Some(one.version) > after && replica.is_none_or(|ordinal| one.replica == ordinal));
     let computes = params.parse("digests", "`true` or `false`")?.unwrap_or(true);
     let page = all.len().min(paging.limit);
     add_digests(&app, &view.state, agent, &mut all[..page], computes).await;

@@ -378,6 +378,7 @@ fn routes() -> Routes {
     let routes = agents::read::routes(routes);
     let routes = agents::write::routes(routes);
     let routes = agents::emergency::routes(routes);
+    let routes = agents::saves::routes(routes);
     let routes = bundles::routes(routes);
     let routes = checkpoints::routes(routes);
     let routes = migrations::migrate::routes(routes);

@@ -29,9 +29,15 @@ pub struct CheckpointView {
     /// The earlier generation whose last checkpoint this is. Present only if the checkpoint is kept for a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// Whether a rollback has chosen this checkpoint for the replica's next start.
+    /// Whether a rollback or a restore has chosen this checkpoint for the replica's next start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restoring: bool,
+    /// The version of the checkpoint that this one restores. The checkpoint before this one has what the restore replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<u64>,
+    /// For a save that a runner sent, the age of its oldest new write when a manager received it, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_millis: Option<u32>,
 }
 
 impl CheckpointView {
@@ -50,6 +56,8 @@ impl CheckpointView {
             saved_at: checkpoint.at,
             generation: None,
             restoring: false,
+            restored_from: Some(checkpoint.restored_from).filter(|version| *version != 0),
+            lag_millis: (checkpoint.incremental && checkpoint.epoch != 0).then_some(checkpoint.lag_millis),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{
         send::{Outgoing, chain, refused},
     },
     resources::at,
-    types::{Changed, CheckpointView, List, Received},
+    types::{Changed, CheckpointView, List, Received, RestoreRequest, RestoreView, SavedFiles},
 };
 use crate::model::{Blob, Revision, digest::Digest};
 
@@ -39,6 +39,32 @@ impl Download {
         let next = timeout(COPIED, self.0.chunk()).await;
         let next = next.map_err(|_| ClientError::Unavailable("the download stalled".into()))?;
         next.map_err(|error| ClientError::Unavailable(chain(&error)))
+    }
+}
+
+/// A file or directory in a save.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct SavePath<'a> {
+    pub agent: &'a str,
+    pub replica: Option<u32>,
+    /// The save, as in [`RestoreRequest::to`]. It defaults to the latest one.
+    pub at: Option<&'a str>,
+    /// It defaults to the whole save.
+    pub path: Option<&'a str>,
+}
+
+impl SavePath<'_> {
+    fn request(self, resource: &str) -> Outgoing {
+        let request = Outgoing {
+            // The manager has to read the save's list of files first.
+            within: COPIED,
+            ..Outgoing::read(format!("{}/{resource}", at("agents", self.agent)))
+        };
+        request
+            .query("replica", self.replica)
+            .query("at", self.at)
+            .query("path", self.path)
     }
 }
 
@@ -198,6 +224,51 @@ impl Client {
         Err(ClientError::Unavailable(
             "no manager stayed available long enough to receive the whole checkpoint".into(),
         ))
+    }
+
+    /// Restarts a replica from an earlier save. It does not wait for the restart.
+    #[doc(hidden)]
+    pub async fn restore_agent(
+        &self,
+        agent: &str,
+        request: &RestoreRequest,
+    ) -> Result<RestoreView, ClientError> {
+        let path = format!("{}/restore", at("agents", agent));
+        self.json(Outgoing::write(Method::POST, path).json(request)?)
+            .await
+    }
+
+    /// One page of the entries at and below a path in a save.
+    #[doc(hidden)]
+    pub async fn saved_files(&self, which: SavePath<'_>, page: &Page) -> Result<SavedFiles, ClientError> {
+        self.json(page.on(which.request("files"))).await
+    }
+
+    /// Passes a saved file, or a tar archive of a directory, to `sink`. Returns the save's version. The manager verifies each block.
+    #[doc(hidden)]
+    pub async fn stream_saved_file<E: From<ClientError>>(
+        &self,
+        which: SavePath<'_>,
+        mut sink: impl FnMut(Bytes) -> Result<(), E>,
+    ) -> Result<Revision, E> {
+        let (mut version, mut received, mut stalls) = (None::<String>, 0, 0);
+        while stalls < STALLS {
+            // A resumed download must read the same save.
+            let at = version.as_deref().or(which.at);
+            let request = SavePath { at, ..which }.request("files/content");
+            let mut download = self.download(request.query("offset", Some(received))).await?;
+            let tag = download.0.headers().get(reqwest::header::ETAG);
+            let number = tag.and_then(|tag| tag.to_str().ok()?.trim_matches('"').parse::<Revision>().ok());
+            let number = number.ok_or_else(|| ClientError::Answer("the download has no version".into()))?;
+            (version, stalls) = (Some(number.to_string()), stalls + 1);
+            while let Ok(part) = download.next().await {
+                // A body that is shorter than its announced length ends with an error.
+                let Some(part) = part else { return Ok(number) };
+                (received, stalls) = (received + part.len() as u64, 0);
+                sink(part)?;
+            }
+        }
+        Err(ClientError::Unavailable("the download keeps breaking off".into()).into())
     }
 
     /// Deletes a checkpoint.

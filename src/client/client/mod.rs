@@ -13,7 +13,8 @@
 mod access;
 mod agents;
 mod bundles;
-mod checkpoints;
+#[doc(hidden)]
+pub mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;

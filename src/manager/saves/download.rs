@@ -5,43 +5,30 @@
 
 use std::{
     collections::VecDeque,
-    io,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
-use bytes::Bytes;
-use futures::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::timeout,
-};
+use futures::StreamExt;
+use tokio::sync::Semaphore;
 
-use super::StoredSave;
+use super::{
+    StoredSave,
+    files::{Content, OpenSave},
+};
 use crate::{
     blobs::Blobs,
-    http::{Code, Problem},
-    model::{BlobId, ReplicaId, Revision, digest::Digest, error_chain, save::Segment},
-    save_format::{Catalog, Export},
+    http::Problem,
+    model::{BlobId, ReplicaId, Revision, digest::Digest, save::Segment},
     task::{run_blocking, spawn_boxed},
 };
 
 /// Downloads at a time. Each holds its tree in memory.
 const AT_ONCE: usize = 4;
 
-/// A download ends if its client takes this long for a part of 2 MiB. The client can resume it.
-const STALLED: Duration = Duration::from_secs(120);
-
 const CACHED_DIGESTS: usize = 1024;
 
 /// A replica, and the version of one of its saves.
 type SaveId = (ReplicaId, Revision);
-
-/// The size of an archive, and its bytes.
-type Archive = (u64, BoxStream<'static, io::Result<Bytes>>);
 
 /// The downloads of one manager.
 #[derive(Debug)]
@@ -72,42 +59,17 @@ impl Downloads {
         blobs: &Arc<Blobs>,
         segments: Vec<Segment>,
         offset: u64,
-    ) -> Result<Archive, Problem> {
-        let source = StoredSave::open(blobs, segments);
-        Self::export(source, offset, self.places.clone().acquire_owned().await.ok()).await
+    ) -> Result<Content, Problem> {
+        Ok(self.open(blobs, segments).await?.archive(offset))
     }
 
-    async fn export(
-        mut source: StoredSave,
-        mut offset: u64,
-        place: Option<OwnedSemaphorePermit>,
-    ) -> Result<Archive, Problem> {
-        let loaded = Catalog::load(&mut source).await;
-        let (catalog, tree) = loaded.map_err(|error| Problem::new(Code::BlobMissing, error_chain(&error)))?;
-        let (size, (sender, mut parts)) = (tree.archive_bytes(), mpsc::channel(1));
-        spawn_boxed(async move {
-            let _place = place;
-            for part in Export::new(&tree) {
-                if let Some(rest) = offset.checked_sub(part.size() as u64) {
-                    offset = rest;
-                    tokio::task::yield_now().await;
-                    continue;
-                }
-                let skipped = std::mem::take(&mut offset) as usize;
-                let filled = catalog
-                    .fill(&mut source, part)
-                    .await
-                    .map(|bytes| Bytes::from(bytes).slice(skipped..));
-                let has_failed = filled.is_err();
-                if !matches!(timeout(STALLED, sender.send(filled)).await, Ok(Ok(()))) || has_failed {
-                    break;
-                }
-            }
-        });
-        Ok((
-            size,
-            stream::poll_fn(move |context| parts.poll_recv(context)).boxed(),
-        ))
+    /// Waits for a place, and reads the tree of a save.
+    ///
+    /// # Errors
+    /// `blob_missing`.
+    pub async fn open(&self, blobs: &Arc<Blobs>, segments: Vec<Segment>) -> Result<OpenSave, Problem> {
+        let source = StoredSave::open(blobs, segments);
+        OpenSave::load(source, self.places.clone().acquire_owned().await.ok()).await
     }
 
     /// The SHA-256 of a save's archive, if it has been computed recently.
@@ -127,9 +89,10 @@ impl Downloads {
         let (downloads, blobs) = (self.clone(), blobs.clone());
         let hashing = spawn_boxed(async move {
             let (_turn, mut digest) = (turn, Digest::default());
-            let (size, mut parts) = Self::export(StoredSave::open(&blobs, segments), 0, None)
+            let (size, mut parts) = OpenSave::load(StoredSave::open(&blobs, segments), None)
                 .await
-                .ok()?;
+                .ok()?
+                .archive(0);
             while digest.bytes() < size {
                 let part = parts.next().await?.ok()?;
                 digest = run_blocking(move || {

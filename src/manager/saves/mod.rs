@@ -11,9 +11,10 @@
 
 mod batch;
 mod download;
+mod files;
 mod fold;
 mod source;
 mod upload;
 
 pub(crate) use self::{batch::Batcher, source::StoredSave};
-pub use self::{download::Downloads, fold::fold_forever, upload::Uploads};
+pub use self::{download::Downloads, files::OpenSave, fold::fold_forever, upload::Uploads};

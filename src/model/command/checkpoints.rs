@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::Precondition;
 use crate::model::{
     Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision, Timestamp,
-    save::{SaveLink, Segment},
+    save::{SaveChoice, SaveLink, Segment},
 };
 
 /// A change of a replica's checkpoints.
@@ -82,6 +82,9 @@ pub enum CheckpointCommand {
         chunks: Vec<Blob>,
         condition: Precondition,
     },
+    /// An operator restarts a replica from one of its checkpoints. The outcome has that checkpoint.
+    #[doc(hidden)]
+    Restore { replica: ReplicaId, to: SaveChoice },
 }
 
 /// A change of the incremental saves of state directories.
@@ -116,6 +119,8 @@ pub enum SaveCommand {
     },
     /// Releases the staged chunks of an abandoned save, which take the room of the next one.
     Unstage { replica: ReplicaId, writer: Writer },
+    /// Gives up this many bytes of history, because a manager's disk is nearly full.
+    TrimHistory { bytes: u64 },
 }
 
 /// One save in [`SaveCommand::Put`].
@@ -128,6 +133,8 @@ pub struct NewSave {
     /// When the directory had this content.
     pub at: Timestamp,
     pub segments: Vec<Segment>,
+    /// See [`Checkpoint::lag_millis`](crate::model::Checkpoint::lag_millis).
+    pub lag_millis: u32,
 }
 
 impl From<SaveCommand> for super::Command {

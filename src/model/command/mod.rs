@@ -180,7 +180,8 @@ impl Command {
             Self::Checkpoint(
                 CheckpointCommand::Save(_)
                 | CheckpointCommand::StageArchive { .. }
-                | CheckpointCommand::PutArchive { .. },
+                | CheckpointCommand::PutArchive { .. }
+                | CheckpointCommand::Restore { .. },
             ) => 4,
             Self::Cluster(ClusterCommand::ChangeSettings { changes, .. })
                 if changes

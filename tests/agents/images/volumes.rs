@@ -87,6 +87,35 @@ async fn the_volume_of_a_dockerfile_outlives_its_image() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs Docker"]
+async fn a_volume_goes_back_to_an_earlier_save() {
+    let (project, fixture) = Project::start().await;
+    let (stage, name) = (&fixture.stage, &project.name);
+    project.write("quorate.toml", "update = { settle_seconds = 1 }");
+    stage.ok(&format!("deploy {name} --env WORD=one")).await;
+    stage.ok(&format!("deploy {name} --env WORD=two")).await;
+    let exec = async |line: &str| stage.ok(&format!("agent exec {name} -- {line}")).await;
+    exec("touch data/added").await;
+
+    stage
+        .ok(&format!("agent rollback {name} --restore-data --wait"))
+        .await;
+    fixture.prints(name, "has one one").await;
+    assert_eq!(exec("ls -A data").await, "a.db\n");
+
+    let listed = stage.ok(&format!("agent checkpoint ls {name} -o json")).await;
+    let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+    let mut pairs = listed["items"].as_array().unwrap().windows(2);
+    let replaced = &pairs.find(|pair| pair[1]["restored_from"].is_u64()).unwrap()[0]["version"];
+    stage.ok(&format!("agent restore {name} --to {replaced}")).await;
+    assert_eq!(exec("cat data/a.db data/added").await, "one\ntwo\none\n");
+
+    // Only the first start after a restore overwrites the volume.
+    stage.ok(&format!("agent restart {name} --wait")).await;
+    fixture.prints(name, "has one two one one").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
 async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     let (project, fixture) = Project::start().await;
     let (stage, name) = (&fixture.stage, &project.name);

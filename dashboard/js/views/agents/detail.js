@@ -2,7 +2,7 @@
 
 import { path } from "../../api/client.js";
 import { can, canReadLogs } from "../../api/session.js";
-import { h } from "../../core/dom.js";
+import { h, redraw } from "../../core/dom.js";
 import { count, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionButton, actionMenu } from "../../ui/action.js";
@@ -11,6 +11,7 @@ import { icon } from "../../ui/icons.js";
 import { card, loaded, pageHeader, tabs } from "../../ui/layout.js";
 import { reasonText } from "../../ui/text.js";
 import { chooseTab } from "../content/tabs.js";
+import { urlText } from "../gateway/cells.js";
 import { gatewayTab } from "../gateway/tab.js";
 import { eventList } from "../history/event-list.js";
 import { migrate, pause, remove, restart, resume, rollBack, runNow, scale, start, stop } from "./actions.js";
@@ -53,14 +54,18 @@ function summary({ state, reason, counts, spec }) {
   return state === "running" ? `${count(counts.running)} of ${plural(spec.replicas, "replica")} running` : reasonText(reason);
 }
 
-/** @param {import("./types.js").Agent} agent */
-function header(agent) {
+/**
+ * @param {import("./types.js").Agent} agent
+ * @param {import("../gateway/types.js").ExposedAgent | undefined} exposed
+ */
+function header(agent, exposed) {
+  const url = exposed && urlText(exposed, exposed.custom_urls?.[0] ?? exposed.host_url ?? exposed.url);
   const isEditable = can("operator") && agent.desired !== "removed";
   return pageHeader({
     title: agent.name,
     crumbs: [["Agents", href("/agents")]],
     badge: [stateBadge(agent), agent.desired === "removed" && badge("deleting")],
-    subtitle: summary(agent),
+    subtitle: [summary(agent), url && h("span.agent-url", url)],
     actions: [
       actionButton(resume(agent) || runNow(agent) || start(agent), { primary: agent.desired !== "running" }),
       actionButton(scale(agent, agent.spec.replicas)),
@@ -79,5 +84,14 @@ export default function agentView(page) {
   const content = open(page, name);
   const linksFor = (/** @type {import("./types.js").Agent} */ { spec }) =>
     links.filter(({ label, current }) => current || ((label !== "Keys" || spec.keyed) && (label !== "Gateway" || spec.expose)));
-  return () => loaded(agent, (current) => [header(current), tabs("Agent", linksFor(current)), content(current)]);
+  let isExposed = false;
+  const exposed = page.live(() => (isExposed ? path`/gateway/agents/${name}` : null), { every: 0 });
+  return () =>
+    loaded(agent, (current) => {
+      if (isExposed !== Boolean(current.spec.expose)) {
+        isExposed = !isExposed;
+        redraw();
+      }
+      return [header(current, isExposed ? exposed.data : undefined), tabs("Agent", linksFor(current)), content(current)];
+    });
 }

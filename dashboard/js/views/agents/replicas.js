@@ -2,7 +2,7 @@
 
 import { path } from "../../api/client.js";
 import { canReadLogs } from "../../api/session.js";
-import { h } from "../../core/dom.js";
+import { h, redraw } from "../../core/dom.js";
 import { bytes, cores, count, dateTime, plural } from "../../core/format.js";
 import { href } from "../../core/router.js";
 import { actionMenu } from "../../ui/action.js";
@@ -12,6 +12,7 @@ import { filterSelect, pagedTable } from "../../ui/table.js";
 import { age, NONE, objectLink, reasonText } from "../../ui/text.js";
 import { cancelMigration, migrate } from "./actions.js";
 import { rolloutCard } from "./rollout.js";
+import { hasSaves, liveSaves, saveFigures } from "./saves.js";
 import { scheduleCard } from "./schedule.js";
 
 /** @typedef {import("./types.js").Agent} Agent */
@@ -39,8 +40,14 @@ export function describeResources({ resources: { cpu_millis: cpu = 0, memory_byt
   return [cpu && cores(cpu), memory && bytes(memory), gpus && plural(gpus, "GPU")].filter(Boolean).join(", ");
 }
 
-/** @param {Agent} agent */
-function figures({ name, counts, spec, generation, restarts, deployed_at: deployedAt }) {
+/**
+ * @param {Agent} agent
+ * @param {{generation: number, until: number | null}[] | undefined} generations
+ * @param {import("./types.js").Checkpoint[] | undefined} saves Those of the first replica.
+ */
+function figures(agent, generations, saves) {
+  const { name, counts, spec, generation, restarts } = agent;
+  const deployedAt = generation === 1 ? agent.deployed_at : generations?.find((one) => one.generation === generation - 1)?.until;
   const resources = describeResources(spec);
   return h(
     "div.stats",
@@ -60,6 +67,7 @@ function figures({ name, counts, spec, generation, restarts, deployed_at: deploy
     }),
     stat({ label: "Restarts", value: count(restarts), hint: "Of all replicas" }),
     stat({ label: "Deployed", value: age(deployedAt), hint: spec.kind === "job" ? "As a job" : "As a service" }),
+    hasSaves(agent) && saveFigures(agent, 1, saves),
   );
 }
 
@@ -72,8 +80,9 @@ function wentBackNotice({ replicas }) {
   const latest = all.sort((one, other) => other.at - one.at)[0];
   if (!latest) return null;
   const save = latest.saved_at === null ? "an empty state directory" : `its save of ${dateTime(latest.saved_at)}`;
-  const text = `: replica ${latest.ordinal} went back to ${save}. Any later writes are lost.`;
-  return notice("warn", h("span", age(latest.at), text));
+  const loss = latest.sync ? "It has everything that was acknowledged." : "Any later writes are lost.";
+  const text = `: replica ${latest.ordinal} went back to ${save}. ${loss}`;
+  return notice(latest.sync ? "info" : "warn", h("span", age(latest.at), text));
 }
 
 /** @type {import("./types.js").Tab} */
@@ -111,8 +120,13 @@ export function replicasTab(page, name) {
     key: (row) => row.ordinal,
     placeholder: "Replica or container",
   });
+  const generations = page.live(() => (agent?.generation > 1 ? path`/agents/${name}/history` : null), { every: 0 });
+  const saves = liveSaves(page, name, () => (agent && hasSaves(agent) ? 1 : null));
   return (current) => {
+    // The paths of these resources depend on the agent.
+    if (agent?.generation !== current.generation) redraw();
     agent = current;
-    return [wentBackNotice(agent), figures(agent), rolloutCard(agent), scheduleCard(agent), list.render()];
+    const stats = figures(agent, generations.data?.items, saves.data?.items);
+    return [wentBackNotice(agent), stats, rolloutCard(agent), scheduleCard(agent), list.render()];
   };
 }

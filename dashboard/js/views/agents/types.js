@@ -12,7 +12,7 @@
  * @property {string} reason
  * @property {number} restarts
  * @property {string | null} [migration]
- * @property {{at: number, saved_at: number | null}} [went_back]
+ * @property {{at: number, saved_at: number | null, sync?: boolean}} [went_back]
  */
 /**
  * @typedef {{number: number, due: number | null, started_at: number, ended_at: number | null, result: string,
@@ -35,6 +35,10 @@
  * @property {{next_run: number | null, runs: Run[]}} [schedule]
  * @property {number} deployed_at
  * @property {Record<string, any>} spec
+ */
+/**
+ * @typedef {{replica: number, version: number, bytes: number, sha256: string, epoch: number | null, saved_at: number,
+ *   generation?: number, restoring?: boolean, restored_from?: number, lag_millis?: number}} Checkpoint
  */
 /** @typedef {{container: string, container_name: string | null, fits: boolean, verdict: string, why: {verdict: string}}} Verdict */
 /** @typedef {{agent: Agent | null, stops: number, explanation: Verdict[]}} DryRun */

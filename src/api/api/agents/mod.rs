@@ -4,4 +4,5 @@ pub(super) mod emergency;
 mod images;
 pub(super) mod read;
 pub(super) mod reasons;
+pub(super) mod saves;
 pub(super) mod write;

@@ -21,6 +21,7 @@ fn example(id: &str) -> Option<Value> {
         "agents.update" => web("bonjour"),
         "agents.migrate" => json!({"replica": 1, "to": "box"}),
         "agents.scale" => json!({"replicas": 3}),
+        "agents.restore" => json!({"to": "10m ago"}),
         "agents.rollback" => json!({"generation": 1}),
         "cluster.drain" => json!({"containers": {"selector": "zone=a"}, "drain": {"deadline_seconds": 600}}),
         "cluster.undrain" => json!({"selector": "zone=a"}),

@@ -89,6 +89,14 @@ parameters! {
     Tried = [query("dry_run", "preview the change without applying it; returns 200", bool::schema())];
     /// Of what is about one replica.
     OfReplica = [query("replica", "the replica number; defaults to 1", revision())];
+    /// Of a file or directory in a save.
+    InSave = [
+        query("at", "the save: a version, an RFC 3339 time, or an age such as `10m ago`; defaults to the latest", text().into()),
+        query("replica", "the replica number; defaults to the replica that has the version, and otherwise to 1", revision()),
+        query("path", "a path in the save, or beside the code; defaults to the whole save", text().into())
+    ];
+    /// Of a list that covers all replicas.
+    OnlyReplica = [query("replica", "only the items of the replica with this number", revision())];
     /// Of a list of checkpoints.
     WithDigests = [query("digests", "compute the `sha256` of state directories; defaults to true", bool::schema())];
     /// Of the bytes of a checkpoint that are read from somewhere on.

@@ -95,9 +95,10 @@ impl Row for CheckpointView {
             bytes(self.bytes),
             or_dash(self.epoch),
             age(self.saved_at),
-            match self.restoring {
-                true => "at next start".into(),
-                false => or_dash(self.generation.map(|number| format!("generation {number}"))),
+            match (self.restoring, self.generation, self.restored_from) {
+                (true, ..) => "at next start".into(),
+                (_, Some(number), _) => format!("generation {number}"),
+                (.., from) => or_dash(from.map(|version| format!("restored from {version}"))),
             },
         ];
         cells
@@ -131,23 +132,10 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             let which =
                 which.ok_or_else(|| CliError::missing(format!("agent {name} has no such checkpoint")))?;
             let downloaded = download(client, &name, which).await?;
-            let Some(out) = out else {
-                return print_file(downloaded);
+            let is_written = deliver(downloaded, out.as_deref())?;
+            let Some(out) = out.filter(|_| is_written) else {
+                return Ok(());
             };
-            let destination = Destination::open(&out)?;
-            if destination.is_stdout() {
-                return print_file(downloaded);
-            }
-            let copy = |file: &mut File| io::copy(&mut &downloaded, file).map(drop);
-            let written = match destination {
-                Destination::File(path) => {
-                    files::write_with(&path, Access::Secret, copy).map_err(|error| error_chain(&error))
-                }
-                Destination::Stream(mut stream) | Destination::Stdout(mut stream) => {
-                    copy(&mut stream).map_err(|error| format!("cannot write {}: {error}", out.display()))
-                }
-            };
-            written.map_err(|why| CliError::local(why, "check the path and its permissions"))?;
             output.print_result(
                 &format!("checkpoint {} saved to {}", which.version, out.display()),
                 which,
@@ -222,7 +210,7 @@ async fn check_kept_files(client: &Client, name: &str, replica: u32, upload: &Fi
     Ok(())
 }
 
-fn temporary_file_failed(error: io::Error) -> CliError {
+pub(super) fn temporary_file_failed(error: io::Error) -> CliError {
     CliError::local(
         format!(
             "cannot use a temporary file in {}: {error}",
@@ -263,7 +251,7 @@ fn open_upload(path: &Path) -> Result<(File, Blob), CliError> {
 }
 
 /// Creates a file without a name.
-fn temporary_file() -> Result<File, CliError> {
+pub(super) fn temporary_file() -> Result<File, CliError> {
     let path = env::temp_dir().join(format!("quorate-{:032x}", rand::random::<u128>()));
     let created = File::options()
         .read(true)
@@ -287,6 +275,25 @@ async fn download(client: &Client, agent: &str, which: &CheckpointView) -> Resul
     client.stream_checkpoint(agent, which, write).await?;
     file.rewind().map_err(temporary_file_failed)?;
     Ok(file)
+}
+
+/// Copies a download to `out` or to standard output. Returns whether the command may print its result there.
+pub(super) fn deliver(downloaded: File, out: Option<&Path>) -> Result<bool, CliError> {
+    let Some(out) = out else {
+        return print_file(downloaded).map(|()| false);
+    };
+    let copy = |file: &mut File| io::copy(&mut &downloaded, file).map(drop);
+    let written = match Destination::open(out)? {
+        Destination::Stdout(_) => return print_file(downloaded).map(|()| false),
+        Destination::File(path) => {
+            files::write_with(&path, Access::Secret, copy).map_err(|error| error_chain(&error))
+        }
+        Destination::Stream(mut stream) => {
+            copy(&mut stream).map_err(|error| format!("cannot write {}: {error}", out.display()))
+        }
+    };
+    written.map_err(|why| CliError::local(why, "check the path and its permissions"))?;
+    Ok(true)
 }
 
 fn print_file(mut file: File) -> Result<(), CliError> {

@@ -9,6 +9,7 @@ pub(super) mod emergency;
 mod file_tests;
 mod forward;
 pub(super) mod goal;
+pub(super) mod history;
 pub(super) mod job;
 mod logs;
 mod replace;
@@ -105,6 +106,10 @@ pub enum AgentCommand {
     /// Manage checkpoints, the saved state of an agent's replicas
     #[command(subcommand, visible_alias = "checkpoints")]
     Checkpoint(checkpoint::CheckpointCommand),
+    /// Restart a replica from an earlier save of its files; the files that this replaces are kept, so it can be undone
+    Restore(history::Restore),
+    /// List or download the files in a save of a replica, which need not be running
+    Files(history::Files),
     /// Roll an agent back to an earlier spec
     Rollback {
         #[command(flatten)]
@@ -220,6 +225,8 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
         }
         AgentCommand::Migrate(asked) => migration::migrate(context, asked).await,
         AgentCommand::Checkpoint(verb) => checkpoint::run(context, verb).await,
+        AgentCommand::Restore(asked) => Box::pin(history::restore(context, asked)).await,
+        AgentCommand::Files(asked) => Box::pin(history::files(context, asked)).await,
         AgentCommand::Logs(asked) => logs::run(context, asked).await,
         AgentCommand::Exec { replica, exec } => {
             exec.run(client, ExecTarget::Replica(&exec.name, replica)).await
@@ -280,6 +287,8 @@ impl AgentCommand {
             Self::Explain(which) | Self::History(which) => Some((&mut which.name, PrefixPolicy::Tell)),
             Self::Logs(asked) => Some((asked.name.as_mut()?, PrefixPolicy::Tell)),
             Self::Migrate(asked) => Some((&mut asked.name, PrefixPolicy::Ask)),
+            Self::Restore(asked) => Some((&mut asked.name, PrefixPolicy::Ask)),
+            Self::Files(asked) => Some((&mut asked.name, PrefixPolicy::Tell)),
             Self::PortForward(forward) => Some((&mut forward.name, PrefixPolicy::Ask)),
             Self::Exec { exec, .. } => Some((&mut exec.name, PrefixPolicy::Ask)),
             Self::Update { change, .. } | Self::Scale { change, .. } | Self::Rollback { change, .. } => {

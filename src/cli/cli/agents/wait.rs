@@ -26,7 +26,7 @@ const USUAL_STARTUP: Duration = Duration::from_secs(15);
 pub(super) const LAST_LOOK: Duration = Duration::from_secs(5);
 
 /// Looks at the agent, and outlasts a loss of the quorum until the time is over.
-async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, CliError> {
+pub(super) async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, CliError> {
     let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
     let late = |_| {
         CliError::local(

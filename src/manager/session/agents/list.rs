@@ -245,7 +245,7 @@ impl Lists {
             placement, replica, ..
         } in entries
         {
-            let Some(checkpoint) = state.checkpoint(replica) else {
+            let Some(checkpoint) = state.starting_checkpoint(replica) else {
                 continue;
             };
             self.checkpoints.insert(placement, checkpoint.version);

@@ -237,6 +237,8 @@ fn frames_of_managers_stay_as_they_were_written() {
             placement: PlacementId(3),
             checkpoint: Checkpoint {
                 incremental: false,
+                lag_millis: 0,
+                restored_from: 0,
                 version: 300,
                 blob: Blob {
                     id: BlobId([7; 32]),

@@ -94,6 +94,7 @@ impl CheckpointCommand {
                 about("checkpoints.put", replica.agent, None)
             }
             Self::Remove { replica, .. } => about("checkpoints.delete", replica.agent, None),
+            Self::Restore { replica, .. } => about("agents.restore", replica.agent, None),
             Self::Collect { .. }
             | Self::RecordLosses { .. }
             | Self::StageChunks { .. }

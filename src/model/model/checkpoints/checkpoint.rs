@@ -33,16 +33,31 @@ pub struct Checkpoint {
     /// Whether it is an incremental save of a state directory. The id in `blob` is then random, and not a SHA-256.
     #[serde(default)]
     pub incremental: bool,
+    /// For an incremental save, the age of its oldest write when a manager received it, in milliseconds.
+    #[serde(default)]
+    pub lag_millis: u32,
+    /// The version of the checkpoint that it restores; otherwise zero.
+    #[serde(default)]
+    pub restored_from: Revision,
 }
 
-named!(Checkpoint, omit & ["epoch", "incremental"]);
+named!(
+    Checkpoint,
+    omit & ["epoch", "incremental", "lag_millis", "restored_from"]
+);
 
 /// When checkpoints are requested from an agent, and how many are retained. The latest checkpoint is always retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct CheckpointPolicy {
     /// The number of checkpoints to retain for each replica. Of the saves of a running process's state directory, one a minute
-    /// is retained.
+    /// is retained. If it is omitted, 3 are retained, and a new spec also gets `history`.
+    // Zero stands for an omitted value until apply completes the spec: see `history.rs`.
+    #[serde(
+        default,
+        deserialize_with = "super::history::explicit_keep",
+        skip_serializing_if = "super::history::is_omitted"
+    )]
     #[schema(minimum = 1, maximum = 100)]
     pub keep: u32,
     /// When a new checkpoint is saved, checkpoints older than this many seconds are deleted; 0 means no age limit.
@@ -59,21 +74,26 @@ pub struct CheckpointPolicy {
     /// checkpoint, as it changes and when the process exits, and restores it before the process starts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub directory: bool,
+    /// Also retains a save of the state directory and the kept files for each minute of the last hour, each hour of the last day and
+    /// each day of the last week, while there is room. It defaults to true for a new spec that omits `keep`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<bool>,
 }
 
 named!(
     CheckpointPolicy,
-    omit & ["keep_seconds", "every_seconds", "signal", "directory"]
+    omit & ["keep_seconds", "every_seconds", "signal", "directory", "history"]
 );
 
 impl Default for CheckpointPolicy {
     fn default() -> Self {
         Self {
-            keep: 3,
+            keep: super::history::DEFAULT_KEEP,
             keep_seconds: 0,
             every_seconds: 0,
             signal: None,
             directory: false,
+            history: None,
         }
     }
 }

@@ -6,4 +6,5 @@ pub(super) mod blob_owner;
 pub(super) mod checkpoint;
 pub mod digest;
 pub(super) mod files;
+pub(super) mod history;
 pub mod save;

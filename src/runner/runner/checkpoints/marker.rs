@@ -248,6 +248,8 @@ mod tests {
             epoch: 5,
             at: Timestamp::default(),
             incremental: false,
+            lag_millis: 0,
+            restored_from: 0,
         })
     }
 

@@ -44,6 +44,8 @@ fn unpack_state(entry: &Path, from: impl Read, owner: Option<Account>) -> Result
 
 impl Actor {
     /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.
+    ///
+    /// If an operator has restored the checkpoint, this also marks the volumes for [`Self::restore_volumes`].
     pub(super) async fn unpack(
         &self,
         order: &DesiredPlacement,
@@ -57,6 +59,15 @@ impl Actor {
             self.home().join(checkpoint::FILE),
         );
         if let Some(save) = from.filter(|save| save.incremental) {
+            if save.restored_from != 0 {
+                let spec = order.spec.clone();
+                let mark = move || {
+                    Volume::all_saved(&spec)?
+                        .iter()
+                        .try_for_each(Volume::mark_for_restore)
+                };
+                blocking(mark).await.map_err(volumes_failed)?;
+            }
             let unpack = move |parts| replace(&store, &entry, parts, owner);
             return self
                 .stream(order, save, &|path| !is_in_volume(path), Box::new(unpack))
@@ -95,20 +106,19 @@ impl Actor {
         from: Option<Checkpoint>,
     ) -> Result<Vec<bool>, ProcessEnd> {
         let (spec, mut restored) = (order.spec.clone(), Vec::new());
-        let failed = |error| ProcessEnd::not_started(format!("cannot prepare its volumes: {error}"));
         let all = blocking(move || {
             Volume::all_saved(&spec)?
                 .into_iter()
                 .map(|one| Ok((one.is_new()?, one)))
                 .collect::<io::Result<Vec<_>>>()
         });
-        for (is_new, volume) in all.await.map_err(failed)? {
+        for (is_new, volume) in all.await.map_err(volumes_failed)? {
             restored.push(is_new);
             match from.filter(|save| save.incremental) {
                 _ if !is_new => {}
                 None => blocking(move || volume.restore(io::empty()))
                     .await
-                    .map_err(failed)?,
+                    .map_err(volumes_failed)?,
                 Some(save) => {
                     let (name, restore) = (volume.name.clone(), move |parts| volume.restore(parts));
                     self.stream(order, save, &|path| path.starts_with(&name), Box::new(restore))
@@ -172,6 +182,10 @@ impl Actor {
             ProcessEnd::not_started(format!("cannot prepare its code and its kept files: {error}"))
         })
     }
+}
+
+fn volumes_failed(error: io::Error) -> ProcessEnd {
+    ProcessEnd::not_started(format!("cannot prepare its volumes: {error}"))
 }
 
 pub(super) fn not_restored(from: Option<Checkpoint>, error: &io::Error) -> ProcessEnd {

@@ -104,6 +104,8 @@ fn send_ahead(to: &mut IncomingList, list: &[Assignment], version: Revision, ext
     .unwrap();
     let checkpoint = Checkpoint {
         incremental: false,
+        lag_millis: 0,
+        restored_from: 0,
         version,
         blob: Blob {
             id: BlobId([0; 32]),

@@ -2,7 +2,8 @@
 //!
 //! A volume outlives its containers, so it is never older than its last save, and is used as it is. The managers mark a volume that
 //! they have just created with [`RESTORE_PENDING`]. Its save is unpacked inside it, and replaces the files of the image or the seed. The
-//! mark is removed last, so an interrupted restore is repeated, and no process starts before that.
+//! mark is removed last, so an interrupted restore is repeated, and no process starts before that. When an operator restores a
+//! save, the runner marks the existing volumes itself.
 
 use std::{
     fs::{self, File},
@@ -171,6 +172,19 @@ impl Volume {
             && Dir::open(&self.dir.at(RESTORE_DIR))?
                 .kind(RESTORE_PENDING)?
                 .is_some())
+    }
+
+    /// Marks the volume as new, so that the next start replaces its files.
+    pub(in crate::runner) fn mark_for_restore(&self) -> io::Result<()> {
+        if self
+            .dir
+            .kind(RESTORE_DIR)?
+            .is_some_and(|kind| kind != FileType::Directory)
+        {
+            fs::remove_file(self.dir.at(RESTORE_DIR))?;
+        }
+        self.dir.provide(RESTORE_DIR, None)?.write(RESTORE_PENDING, &[])?;
+        self.dir.0.sync_all()
     }
 
     /// Fills a new volume from an archive of its part of a save. If that is empty, the volume keeps its first files.

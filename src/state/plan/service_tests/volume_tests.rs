@@ -58,6 +58,7 @@ fn save(bench: &mut StateFixture, is_last: bool) {
         },
         at: bench.state.now(),
         segments: Vec::new(),
+        lag_millis: 0,
     };
     bench
         .apply(
@@ -142,6 +143,20 @@ fn a_spec_that_omits_files_keeps_them_and_a_checkpoint_does_not_replace_volumes(
     assert!(bench.state.agent(AgentId(1)).unwrap().spec.keeps_files());
     let why = bench.state.may_save(REPLICA, None).unwrap_err().to_string();
     assert!(why.contains("has volumes"), "{why}");
+}
+
+#[test]
+fn volumes_are_restored_unless_another_agent_writes_to_them() {
+    for read_only in [true, false] {
+        let mut bench = saved(json!({}));
+        deploy(&mut bench, 2, mounting("d", read_only)).unwrap();
+        let restore = crate::command::CheckpointCommand::Restore {
+            replica: REPLICA,
+            to: crate::model::save::SaveChoice::At(bench.state.now()),
+        };
+        let result = bench.apply(Command::Checkpoint(restore));
+        assert_eq!(result.is_ok(), read_only, "{result:?}");
+    }
 }
 
 #[test]

@@ -235,7 +235,10 @@ impl State {
                 self.agent(*id).map(|agent| agent.spec.name.clone())
             }
             Command::Checkpoint(
-                K::Put { replica, .. } | K::PutArchive { replica, .. } | K::Remove { replica, .. },
+                K::Put { replica, .. }
+                | K::PutArchive { replica, .. }
+                | K::Remove { replica, .. }
+                | K::Restore { replica, .. },
             )
             | Command::Migration(M::Begin(Move { replica, .. })) => {
                 self.agent(replica.agent).map(|agent| agent.spec.name.clone())

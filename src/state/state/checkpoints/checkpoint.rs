@@ -6,7 +6,7 @@
 //! A blob is stored before the entry that names it, and that entry may come late or never. So a manager keeps each blob
 //! that it has stored until a `Collect` has passed the revision of its storing; after that no entry can name it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::saves::Chain;
 use crate::{
@@ -52,6 +52,7 @@ impl State {
                 condition,
             } => self.put_directory(*replica, None, (*blob, chunks), condition),
             CheckpointCommand::Save(command) => self.decide_save(command),
+            CheckpointCommand::Restore { replica, to } => self.restore_save(*replica, *to),
             CheckpointCommand::PutDirectory {
                 replica,
                 writer,
@@ -127,14 +128,31 @@ impl State {
         blob: Blob,
         content: Content,
     ) -> Outcome {
+        self.add_copy(replica, (epoch, 0), blob, content)
+    }
+
+    /// Adds the latest checkpoint, with its epoch and the version that it restores.
+    pub(super) fn add_copy(
+        &mut self,
+        replica: ReplicaId,
+        (epoch, restored_from): (Revision, Revision),
+        blob: Blob,
+        content: Content,
+    ) -> Outcome {
         let saved = Checkpoint {
             version: self.revision,
             blob,
             epoch,
             at: self.now,
             incremental: matches!(content, Content::Chain(_)),
+            lag_millis: 0,
+            restored_from,
         };
-        let kept = self.outliving_next(replica).into_iter().chain([saved]).collect();
+        let mut kept = self.outliving_next(replica);
+        // A restore keeps what it replaces.
+        let replaced = self.checkpoint(replica).filter(|_| restored_from != 0);
+        kept.extend(replaced.filter(|one| kept.last() != Some(one)));
+        let kept = kept.into_iter().chain([saved]).collect();
         self.change_blobs_of(replica, |state| {
             match content {
                 Content::Blob => {}
@@ -199,8 +217,11 @@ impl State {
     pub fn room_for_checkpoint(&self, replica: ReplicaId, blob: Blob, quota: u64) -> Result<(), Rejection> {
         let freed = self.freed_by_next(replica);
         let total = self.index.blob_bytes - freed + blob.weight();
-        if blob.weight() <= freed || self.fits_quota(total, quota) {
+        if blob.weight() <= freed {
             return Ok(());
+        }
+        if self.fits_without_history(total, quota) {
+            return self.check_unreserved(self.agent_name(replica), blob.weight() - freed, quota);
         }
         Err(over_quota(self.quota_sizes(total, quota)))
     }
@@ -223,7 +244,7 @@ impl State {
     /// `Quota`.
     pub fn room_for_blobs(&self, bytes: u64, quota: u64) -> Result<(), Rejection> {
         let total = self.index.blob_bytes.saturating_add(bytes);
-        if bytes == 0 || self.fits_quota(total, quota) {
+        if bytes == 0 || self.fits_without_history(total, quota) {
             return Ok(());
         }
         Err(over_quota(self.quota_sizes(total, quota)))
@@ -232,20 +253,6 @@ impl State {
     /// The checkpoints of a replica that stay when the next one comes.
     fn outliving_next(&self, replica: ReplicaId) -> Vec<Checkpoint> {
         self.outliving(replica, self.checkpoints(replica))
-    }
-
-    /// Those of `all` that stay when another checkpoint follows them.
-    pub(super) fn outliving(&self, replica: ReplicaId, all: &[Checkpoint]) -> Vec<Checkpoint> {
-        let agent = self.agents.get(&replica.agent);
-        let policy = agent.and_then(|agent| agent.spec.checkpoint).unwrap_or_default();
-        let age = Duration::from_secs(policy.keep_seconds.into());
-        let too_old = all.partition_point(|one| !age.is_zero() && self.now.since(one.at) > age);
-        let too_many = (all.len() + 1).saturating_sub(policy.keep.max(1) as usize);
-        let kept = all.iter().enumerate().filter(|(at, one)| {
-            let is_wanted = *at >= too_many || self.kept_for(replica, one.version).is_some();
-            (is_wanted && *at >= too_old) || self.pending_restore(replica) == Some(one.version)
-        });
-        kept.map(|(_, one)| *one).collect()
     }
 
     fn remove_checkpoint(&mut self, replica: ReplicaId, version: Revision) -> Decision {
@@ -370,7 +377,7 @@ fn weight_of(blobs: &[Blob], segments: &BTreeSet<Segment>) -> u64 {
     blobs.iter().map(|blob| blob.weight()).chain(segments).sum()
 }
 
-fn no_replica(replica: ReplicaId) -> Rejection {
+pub(super) fn no_replica(replica: ReplicaId) -> Rejection {
     Rejection::NotFound {
         kind: ObjectKind::Agent,
         name: replica.to_string(),

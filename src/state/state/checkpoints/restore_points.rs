@@ -75,7 +75,15 @@ impl State {
         point.map(|point| point.generation)
     }
 
-    /// The version of the checkpoint that a rollback has chosen for the replica's next start.
+    /// The versions of a replica's checkpoints that are kept for a rollback.
+    pub(super) fn kept_for_rollbacks(&self, replica: ReplicaId) -> impl Iterator<Item = Revision> {
+        let points = self.points_of(replica.agent).iter();
+        points
+            .filter(move |point| self.active(replica).is_none_or(|one| one.epoch >= point.revision))
+            .filter_map(move |point| Some(self.checkpoint_at(replica, *point)?.version))
+    }
+
+    /// The version of the checkpoint that a rollback or a restore has chosen for the replica's next start.
     #[doc(hidden)]
     pub fn pending_restore(&self, replica: ReplicaId) -> Option<Revision> {
         self.restores.get(&replica).copied()
@@ -121,12 +129,7 @@ impl State {
             if !has_run && wanted == self.checkpoint(replica) {
                 continue;
             }
-            let is_intact = |one: &Checkpoint| {
-                self.parts_of(replica, one)
-                    .iter()
-                    .all(|part| !self.is_blob_lost(part.id))
-            };
-            match wanted.filter(is_intact) {
+            match wanted.filter(|one| self.has_intact_data(replica, one)) {
                 Some(wanted) => plan.push((replica, wanted.version)),
                 None if replica.ordinal > agent.spec.replicas => {}
                 None => return Err(missing(format!("replica {name}/{}", replica.ordinal))),
@@ -169,7 +172,9 @@ impl State {
     /// Carries out the pending restore of a replica whose epoch begins. The new version supersedes any directory in a container.
     pub(super) fn restore_checkpoint(&mut self, replica: ReplicaId) {
         if let Some(wanted) = self.take_restore(replica) {
-            self.add_checkpoint(replica, 0, wanted.blob, self.content_of(replica, wanted.version));
+            let from = if self.is_v4() { wanted.version } else { 0 };
+            let content = self.content_of(replica, wanted.version);
+            self.add_copy(replica, (0, from), wanted.blob, content);
         }
     }
 }

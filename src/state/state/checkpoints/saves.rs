@@ -11,6 +11,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use super::history::is_same_minute;
 use crate::{
     command::{NewSave, Outcome, Rejection, SaveCommand, Stored},
     model::{AgentId, Blob, Checkpoint, MAX_STATE_DIR_BYTES, ReplicaId, Revision, Timestamp, save::Segment},
@@ -78,6 +79,11 @@ impl State {
                 restore,
             } => self.open_directory(*replica, *writer, *restore),
             SaveCommand::Unstage { replica, writer } => self.unstage(*replica, *writer),
+            SaveCommand::TrimHistory { bytes } => {
+                let target = self.blob_bytes().saturating_sub(*bytes);
+                self.give_up_history(&|state, _| state.blob_bytes() > target);
+                Ok(Outcome::Done)
+            }
             SaveCommand::Put { batch, saves } => self.put_saves(*batch, saves),
             SaveCommand::StageFold {
                 replica,
@@ -145,7 +151,8 @@ impl State {
         if latest.map(|one| one.version) != link.after || !(link.is_full || self.takes_delta(save.replica)) {
             return Err(Rejection::Busy("the save does not follow the latest one".into()));
         }
-        self.room_for_blobs(bytes, self.quota_for_save(save, bytes, quota))
+        let extended = self.quota_for_save(save, bytes, quota);
+        self.room_for_save(save.replica, bytes, self.shrinks_directory(save, bytes), extended)
     }
 
     /// The quota for a save that adds `bytes`. Deleting files is the way out of a full quota, so a save that shrinks its directory
@@ -187,14 +194,20 @@ impl State {
                 .min(self.now)
                 .max(all.last().map(|one| one.at).unwrap_or_default()),
             incremental: true,
+            lag_millis: save.lag_millis,
+            restored_from: 0,
         };
         let replaces = self.replaces_latest(replica, saved);
         let earlier = &all[..all.len() - usize::from(replaces)];
-        let kept: Arc<[_]> = self
-            .outliving(replica, earlier)
-            .into_iter()
-            .chain([saved])
-            .collect();
+        // A history is thinned only when it grows, because a replica may save hundreds of times a second.
+        let kept: Arc<[_]> = match replaces && self.has_history(replica) {
+            true => earlier.iter().copied().chain([saved]).collect(),
+            false => self
+                .outliving(replica, earlier)
+                .into_iter()
+                .chain([saved])
+                .collect(),
+        };
         let only_extends =
             replaces && !link.is_full && kept.len() == all.len() && self.staged_chunks(replica).is_empty();
 
@@ -224,7 +237,7 @@ impl State {
         };
         match save.segments[..] {
             // The usual case releases nothing, so it need not count all of the replica's segments again.
-            [new] if only_extends && !self.held_segments(replica).any(|held| held == new) => {
+            [new] if only_extends && !self.may_hold(replica, new) => {
                 change(self);
                 self.index.note_segment(new);
                 self.count_data(replica.agent, 0, new.weight());
@@ -251,6 +264,7 @@ impl State {
             // The state before a long pause is worth keeping, however soon it followed the one before.
             && next.at.since(latest.at) < HISTORY_STEP
             && match earlier.last() {
+                Some(_) if self.has_history(replica) => is_same_minute(latest.at, next.at),
                 Some(previous) => latest.at.since(previous.at) < HISTORY_STEP,
                 // The history has to begin somewhere, unless the spec keeps none.
                 None => self.outliving(replica, &[*latest]).is_empty(),
@@ -273,7 +287,7 @@ impl State {
         let saves = self.saves_mut(replica);
         saves
             .chains
-            .retain(|version, _| kept.iter().any(|one| one.version == *version));
+            .retain(|version, _| kept.binary_search_by_key(version, |one| one.version).is_ok());
         if saves.chains.is_empty() {
             self.saves.remove(&replica);
         } else if saves.chains.values().all(|chain| chain.deltas.is_empty()) {
@@ -290,6 +304,17 @@ impl State {
                 .flat_map(|chain| chain.segments(Revision::MAX));
             saved.chain(saves.folding.iter().copied().map(Segment::whole))
         })
+    }
+
+    /// False if a replica certainly does not hold a segment. It does not read the folded segments, of which there may be thousands.
+    fn may_hold(&self, replica: ReplicaId, segment: Segment) -> bool {
+        let chains = self
+            .saves
+            .get(&replica)
+            .into_iter()
+            .flat_map(|saves| saves.chains.values());
+        let mut deltas = chains.flat_map(|chain| &chain.deltas);
+        self.names_blob(segment.blob.id) && (segment.is_whole() || deltas.any(|one| one.segment == segment))
     }
 
     /// The segments that a replica holds. Each counts once against the quota.

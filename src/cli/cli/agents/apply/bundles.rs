@@ -26,7 +26,7 @@ pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement
     // Kept files are in the state directory.
     if bundles["kept_files"][0].is_string() && current["checkpoint"]["directory"] == true {
         if wanted["checkpoint"].is_null() {
-            wanted["checkpoint"] = json!(CheckpointPolicy::default());
+            wanted["checkpoint"] = json!(CheckpointPolicy::unspecified());
         }
         wanted["checkpoint"]["directory"] = true.into();
     }

@@ -1,5 +1,6 @@
 //! Checkpoints: who may write one, and which are kept.
 
+mod history;
 mod saves;
 
 use serde_json::{Value, json};

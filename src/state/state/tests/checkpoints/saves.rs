@@ -20,7 +20,12 @@ use crate::{
 fn running() -> StateFixture {
     let mut bench = StateFixture::with_room(2).at_version(4);
     for agent in [1, 2] {
-        bench.running_in(&[1], agent, 0, json!({"checkpoint": {"directory": true}}));
+        bench.running_in(
+            &[1],
+            agent,
+            0,
+            json!({"checkpoint": {"directory": true, "keep": 3}}),
+        );
     }
     bench
 }
@@ -58,6 +63,7 @@ fn next(bench: &StateFixture, agent: u64, n: u8) -> NewSave {
             offset: 100 * agent as u32,
             bytes: 100,
         }],
+        lag_millis: 0,
     }
 }
 
@@ -231,7 +237,8 @@ fn only_a_start_that_may_lack_writes_is_reported() {
         bench.state.went_back(replica(1)),
         Some(WentBack {
             at: bench.state.now(),
-            saved_at: Some(last[0].at)
+            saved_at: Some(last[0].at),
+            sync: false,
         })
     );
 }

@@ -113,7 +113,9 @@ pub(in crate::state::tests) fn number(command: &Command) -> usize {
         // Not generated: their encoding is tested in `bundles.rs` and `chunks.rs`.
         Command::Bundle(_) | Command::Checkpoint(K::StageChunks { .. } | K::PutDirectory { .. }) => COMMANDS,
         // Not generated: their encoding is tested in `checkpoints/saves.rs`.
-        Command::Checkpoint(K::Save(_) | K::StageArchive { .. } | K::PutArchive { .. }) => COMMANDS,
+        Command::Checkpoint(
+            K::Save(_) | K::StageArchive { .. } | K::PutArchive { .. } | K::Restore { .. },
+        ) => COMMANDS,
         Command::Migration(M::Begin(_)) => 63,
         Command::Migration(M::Cancel(_)) => 64,
         Command::Migration(M::Drain { .. }) => 65,
@@ -199,6 +201,8 @@ fn outcomes() -> Vec<Outcome> {
         },
         Outcome::CheckpointSaved(Checkpoint {
             incremental: false,
+            lag_millis: 0,
+            restored_from: 0,
             version: 8,
             blob: crate::state::tests::migration_fixture::stored(1).blob,
             epoch: 7,

@@ -1,0 +1,240 @@
+//! Decides which checkpoints a replica retains.
+//!
+//! Some are *required*: the newest `checkpoint.keep`, and those for a rollback, a pending restore, or the undoing of a restore. The
+//! *history* adds the saves that were the latest one at the start of a recent minute, hour or day (UTC). Fixed boundaries make the
+//! choice stable: the save of a day is also that of an hour and of a minute, so it is never dropped before its turn.
+//!
+//! The history only uses spare room. A write is admitted if it fits without the history, which is then given up.
+
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
+
+use crate::{
+    model::{AgentSpec, Checkpoint, CheckpointPolicy, ReplicaId, Revision, Timestamp, save::Segment},
+    state::State,
+};
+
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+const WEEK: u64 = 7 * DAY;
+
+/// The distance between two boundaries, and how far back they reach, in milliseconds. That makes at most 94 saves.
+const STEPS: [(u64, u64); 3] = [(MINUTE, HOUR), (HOUR, DAY), (DAY, WEEK)];
+
+/// The most segments that the saves of one history list together. It bounds the state, and the work of recounting a replica's data.
+const MAX_HISTORY_SEGMENTS: usize = 20_000;
+
+/// So many of the last week's restores can be undone.
+const UNDOABLE_RESTORES: usize = 3;
+
+/// Whether no boundary lies in `earlier..later`.
+pub(super) fn is_same_minute(earlier: Timestamp, later: Timestamp) -> bool {
+    earlier.0.div_ceil(MINUTE) == later.0.div_ceil(MINUTE)
+}
+
+/// Whether a save that was the latest one during `from..until` belongs to the history.
+fn spans_boundary(from: Timestamp, until: Timestamp, now: Timestamp) -> bool {
+    STEPS.iter().any(|(step, reach)| {
+        let boundary = until.0.saturating_sub(1) / step * step;
+        // One more step serves the times between the reach and the oldest boundary within it.
+        (from.0..until.0).contains(&boundary) && now.0.saturating_sub(boundary) < reach + step
+    })
+}
+
+/// The usage above which the history is given up. It is below the 80 % that raise a warning.
+fn spare_limit(quota: u64) -> u64 {
+    quota / 4 * 3
+}
+
+impl State {
+    /// Completes a spec that omits `checkpoint.keep`. Before version 4, the result is what older managers decode.
+    pub(in crate::state) fn with_retention(
+        &self,
+        current: Option<&Arc<AgentSpec>>,
+        mut spec: Arc<AgentSpec>,
+    ) -> Arc<AgentSpec> {
+        if spec.omits_keep() {
+            let spec = Arc::make_mut(&mut spec);
+            if let Some(current) = current {
+                spec.inherit_history(current);
+            }
+            spec.complete_history(self.is_v4());
+        }
+        spec
+    }
+
+    pub(super) fn has_history(&self, replica: ReplicaId) -> bool {
+        self.agents
+            .get(&replica.agent)
+            .is_some_and(|agent| agent.spec.has_history())
+    }
+
+    fn retention(&self, replica: ReplicaId) -> CheckpointPolicy {
+        let agent = self.agents.get(&replica.agent);
+        agent.and_then(|agent| agent.spec.checkpoint).unwrap_or_default()
+    }
+
+    fn is_too_old(&self, at: Timestamp, policy: CheckpointPolicy) -> bool {
+        policy.keep_seconds > 0 && self.now.since(at) > Duration::from_secs(policy.keep_seconds.into())
+    }
+
+    /// The required versions among `all`, if `coming` more checkpoints are about to follow.
+    fn required(&self, replica: ReplicaId, all: &[Checkpoint], coming: usize) -> BTreeSet<Revision> {
+        let policy = self.retention(replica);
+        let too_old = all.partition_point(|one| self.is_too_old(one.at, policy));
+        let too_many = (all.len() + coming).saturating_sub(policy.keep.max(1) as usize);
+        let for_rollbacks = Vec::from_iter(self.kept_for_rollbacks(replica));
+        let wanted = all.iter().enumerate().skip(too_old);
+        let wanted = wanted.filter(|(at, one)| *at >= too_many || for_rollbacks.contains(&one.version));
+        // A restored copy stays with the save that it replaced, because it is what marks that save.
+        let restores = all.windows(2).rev().filter(|pair| {
+            pair[1].restored_from != 0
+                && self.now.0.saturating_sub(pair[1].at.0) <= WEEK
+                && !self.is_too_old(pair[1].at, policy)
+        });
+        wanted
+            .map(|(_, one)| one)
+            .chain(restores.take(UNDOABLE_RESTORES).flatten())
+            .map(|one| one.version)
+            .chain(self.pending_restore(replica))
+            .collect()
+    }
+
+    /// Those of `all` that stay when another checkpoint follows them.
+    pub(super) fn outliving(&self, replica: ReplicaId, all: &[Checkpoint]) -> Vec<Checkpoint> {
+        let mut kept = self.required(replica, all, 1);
+        if self.has_history(replica) {
+            let policy = self.retention(replica);
+            let ends = all.iter().skip(1).map(|next| next.at).chain([self.now]);
+            let history = all.iter().zip(ends).filter(|(one, until)| {
+                one.incremental
+                    && !kept.contains(&one.version)
+                    && !self.is_too_old(one.at, policy)
+                    && spans_boundary(one.at, *until, self.now)
+            });
+            let history = self.thinned(replica, history.map(|(one, _)| *one).collect());
+            kept.extend(history.iter().map(|one| one.version));
+        }
+        Vec::from_iter(all.iter().copied().filter(|one| kept.contains(&one.version)))
+    }
+
+    /// Reduces a history to [`MAX_HISTORY_SEGMENTS`]. Each step drops the save that leaves the smallest gap for its age.
+    fn thinned(&self, replica: ReplicaId, mut history: Vec<Checkpoint>) -> Vec<Checkpoint> {
+        let segments = |one: &Checkpoint| {
+            self.chain(replica, one.version)
+                .map_or(0, |chain| chain.folded.len() + chain.deltas.len())
+        };
+        let mut total: usize = history.iter().map(segments).sum();
+        while total > MAX_HISTORY_SEGMENTS {
+            let relative_gap = |at: &usize| {
+                let end = history.get(at + 1).map_or(self.now, |next| next.at);
+                let gap = end.since(history[at - 1].at).as_millis();
+                gap * 1000 / (self.now.since(history[*at].at).as_millis() + u128::from(MINUTE))
+            };
+            let least_useful = (1..history.len()).min_by_key(relative_gap).unwrap_or(0);
+            total -= segments(&history.remove(least_useful));
+        }
+        history
+    }
+
+    /// The versions of the saves that only the history retains, oldest first.
+    fn spare_saves(&self, replica: ReplicaId) -> Vec<Revision> {
+        let all = self.checkpoints(replica);
+        if all.len() < 2 || !self.has_history(replica) {
+            return Vec::new();
+        }
+        let required = self.required(replica, all, 0);
+        let earlier = all[..all.len() - 1].iter().filter(|one| one.incremental);
+        earlier
+            .map(|one| one.version)
+            .filter(|version| !required.contains(version))
+            .collect()
+    }
+
+    /// The bytes that giving up a replica's history would free.
+    fn history_bytes(&self, replica: ReplicaId) -> u64 {
+        let spare = self.spare_saves(replica);
+        let Some(saves) = self.saves.get(&replica).filter(|_| !spare.is_empty()) else {
+            return 0;
+        };
+        let segments = |is_spare: bool| -> BTreeSet<Segment> {
+            let chains = saves.chains.iter();
+            chains
+                .filter(|(version, _)| spare.contains(version) == is_spare)
+                .flat_map(|(_, chain)| chain.segments(Revision::MAX))
+                .collect()
+        };
+        segments(true)
+            .difference(&segments(false))
+            .map(|segment| segment.weight())
+            .sum()
+    }
+
+    /// The name and the `blob_bytes` of the namespace that owns `name`, if it has that quota.
+    fn own_blob_quota(&self, name: &str) -> Option<(&str, u64)> {
+        let namespace = self.namespace_of(name)?;
+        Some((namespace.name.as_str(), namespace.spec.quota.blob_bytes?))
+    }
+
+    /// The bytes of history that can make room for an object called `name`: those in its namespace if that has a quota of blobs, and
+    /// otherwise those outside all such namespaces. It reads all their saves, so call it only before rejecting a write.
+    pub(in crate::state) fn spare_history(&self, name: &str) -> u64 {
+        let (own, all) = (self.own_blob_quota(name), self.saves.keys());
+        all.filter(|replica| self.own_blob_quota(self.agent_name(**replica)) == own)
+            .map(|replica| self.history_bytes(*replica))
+            .sum()
+    }
+
+    /// Whether any replica has a history to give up.
+    #[doc(hidden)]
+    pub fn has_spare_history(&self) -> bool {
+        self.saves.keys().any(|replica| self.history_bytes(*replica) > 0)
+    }
+
+    /// Whether `total` bytes of blobs are within the cluster's quota, if necessary without unused bundles and the history.
+    pub(super) fn fits_without_history(&self, total: u64, quota: u64) -> bool {
+        let spare = || self.saves.keys().map(|one| self.history_bytes(*one)).sum::<u64>();
+        self.fits_quota(total, quota) || self.fits_quota(total.saturating_sub(spare()), quota)
+    }
+
+    /// Whether a quota that a replica's saves count towards is short. A namespace with its own quota ignores the use of others.
+    pub(super) fn is_history_in_the_way(&self, replica: ReplicaId, quota: u64) -> bool {
+        match self.own_blob_quota(self.agent_name(replica)) {
+            Some((namespace, own)) => {
+                self.namespace_usage(namespace).blob_bytes > spare_limit(own)
+                    || !self.fits_quota(self.blob_bytes(), quota)
+            }
+            None => {
+                !self.fits_quota(self.blob_bytes(), spare_limit(quota))
+                    || self.is_short_of_blobs(replica, quota)
+            }
+        }
+    }
+
+    /// Gives up history until no quota is short, or none is left.
+    pub(in crate::state) fn trim_history(&mut self, quota: u64) {
+        self.give_up_history(&|state, replica| state.is_history_in_the_way(replica, quota));
+    }
+
+    /// Drops the oldest saves of the largest histories, each while `must_shrink` holds for its replica.
+    pub(super) fn give_up_history(&mut self, must_shrink: &dyn Fn(&Self, ReplicaId) -> bool) {
+        let mut order = Vec::new();
+        for &replica in self.saves.keys() {
+            if !self.spare_saves(replica).is_empty() && must_shrink(self, replica) {
+                let has_quota = self.own_blob_quota(self.agent_name(replica)).is_some();
+                order.push((has_quota, Reverse(self.history_bytes(replica)), replica));
+            }
+        }
+        order.sort_unstable();
+        for (_, Reverse(bytes), replica) in order {
+            let mut spare = self.spare_saves(replica);
+            while bytes > 0 && !spare.is_empty() && must_shrink(self, replica) {
+                // Each step recounts the replica's data, so it drops a quarter of the saves.
+                let dropped = Vec::from_iter(spare.drain(..spare.len().div_ceil(4)));
+                let all = self.checkpoints(replica).iter().copied();
+                let kept = all.filter(|one| !dropped.contains(&one.version)).collect();
+                self.change_blobs_of(replica, |state| state.set_checkpoints(replica, kept));
+            }
+        }
+    }
+}
