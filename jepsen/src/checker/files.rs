@@ -62,6 +62,8 @@ struct Write<'a> {
 #[derive(Default)]
 struct Agent<'a> {
     writes: HashMap<u64, Write<'a>>,
+    /// The rows that were sent as messages. They have no order, and [`super::sync`] judges their loss.
+    sent: BTreeSet<u64>,
     /// The last audit, with the rows that were acknowledged since.
     known: Audit,
     status: Option<Status>,
@@ -102,6 +104,7 @@ pub fn check(history: &History, workload: &str) -> [Verdict; 5] {
         let agent = agents.entry(call.key()).or_default();
         match call.f() {
             "add" => agent.add(call),
+            "send" => agent.sent.extend(call.asked().as_u64()),
             "status" => checker.status(agent, &call),
             "audit" => checker.audit(agent, &call),
             "move" if agent.moved_from.is_none() => agent.moved_from = Some(agent.known.directory.clone()),
@@ -120,7 +123,7 @@ pub fn check(history: &History, workload: &str) -> [Verdict; 5] {
     checker.verdicts()
 }
 
-fn ended(call: &Call<'_>) -> u64 {
+pub(super) fn ended(call: &Call<'_>) -> u64 {
     call.end.unwrap_or(call.invoke).time
 }
 
@@ -167,6 +170,7 @@ impl<'a> Agent<'a> {
             .iter()
             .zip(previous)
             .find_map(|(row, previous)| match self.writes.get(row) {
+                None if self.sent.contains(row) => None,
                 None => Some(format!("row {row}, which was never written")),
                 Some(Write { after, .. }) if *after != previous => {
                     Some(format!("row {row} after {previous} instead of {after}"))

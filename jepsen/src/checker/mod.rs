@@ -29,6 +29,7 @@ pub mod request;
 pub mod rollouts;
 pub mod set;
 pub mod slow;
+pub mod sync;
 pub mod versions;
 
 use serde::{Deserialize, Serialize};

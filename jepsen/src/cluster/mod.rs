@@ -43,7 +43,7 @@ pub use self::watch::{Watch, Watched};
 use crate::disk::Disk;
 use crate::history::Recorder;
 use crate::net::{self, Network};
-use crate::workload::{AgentFiles, Endpoint, SQLITE_AGENTS, Streaks};
+use crate::workload::{AgentFiles, Endpoint, Streaks, sqlite_agents};
 
 /// How often the supervisor looks after its managers, and how long it waits before it starts one again.
 const SUPERVISE_EVERY: Duration = Duration::from_millis(200);
@@ -65,8 +65,8 @@ pub struct Needs {
     pub agent_files: AgentFiles,
     /// Whether managers have gateways, and runners are grouped into machines.
     pub service: bool,
-    /// Whether the `files` workload runs, which also needs gateways.
-    pub files: bool,
+    /// The workload with SQLite agents, if one runs. It also needs gateways.
+    pub files: Option<&'static str>,
     /// Whether each runner is a machine with its own disk.
     pub volumes: bool,
     pub disks: bool,
@@ -106,7 +106,8 @@ pub struct Cluster {
     pub agent_files: AgentFiles,
     pub streaks: Arc<Streaks>,
     service: bool,
-    files: bool,
+    /// The workload with SQLite agents, if one runs.
+    pub(crate) files: Option<&'static str>,
     // Last: whatever was not undone before is undone when everything else is gone.
     _ledger: Arc<Ledger>,
 }
@@ -149,7 +150,7 @@ impl Cluster {
             ledger: Arc::clone(&ledger),
             environment: needs.environment.clone(),
             settings: needs.settings.clone(),
-            service: needs.service || needs.files,
+            service: needs.service || needs.files.is_some(),
             network: Arc::clone(&network),
         };
         let mut nodes = Vec::new();
@@ -281,9 +282,14 @@ impl Cluster {
         if self.service {
             self.streaks.await_recovery(&crate::service::AGENTS, limit).await;
         }
-        if self.files {
-            self.streaks.await_success(&SQLITE_AGENTS, limit).await;
+        if self.files.is_some() {
+            self.streaks.await_success(self.sqlite_agents(), limit).await;
         }
+    }
+
+    /// The agents of `files` or `files-sync`.
+    pub(crate) fn sqlite_agents(&self) -> &'static [&'static str] {
+        sqlite_agents(self.files.unwrap_or_default())
     }
 
     /// The node with this number.

@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
     use crate::options::{Options, Verb};
-    use crate::workload::{AVAILABILITY, BANK, FILES, JOBS};
+    use crate::workload::{AVAILABILITY, BANK, FILES, FILES_SYNC, JOBS};
 
     #[test]
     fn each_set_is_in_exactly_one_shard() {
@@ -191,14 +191,27 @@ mod tests {
     #[test]
     fn the_bank_runs_once_under_every_fault_set_and_once_in_the_quick_matrix() {
         let (bank, others): (Vec<_>, Vec<_>) = sets().into_iter().partition(|set| set.workloads == BANK);
-        for other in others
-            .iter()
-            .filter(|set| ![AVAILABILITY, FILES].contains(&set.workloads) && !set.workloads.starts_with(JOBS))
-        {
+        for other in others.iter().filter(|set| {
+            ![AVAILABILITY, FILES, FILES_SYNC].contains(&set.workloads) && !set.workloads.starts_with(JOBS)
+        }) {
             let runs = bank.iter().filter(|set| set.faults == other.faults).count();
             assert_eq!(runs, 1, "{}", other.name);
         }
         assert_eq!(bank.iter().filter(|set| set.is_quick).count(), 1);
+    }
+
+    #[test]
+    fn files_has_the_same_fault_sets_with_and_without_sync() {
+        let faults = |workload| {
+            let of_workload = sets().into_iter().filter(move |set| set.workloads == workload);
+            of_workload.map(|set| set.faults).collect::<Vec<_>>()
+        };
+        assert_eq!(faults(FILES), faults(FILES_SYNC));
+        assert!(
+            faults(FILES_SYNC)
+                .iter()
+                .any(|faults| faults.contains(&"host-power-all"))
+        );
     }
 
     #[test]

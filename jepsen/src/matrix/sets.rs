@@ -1,7 +1,9 @@
 //! The rows of the matrix: which workloads run under which faults.
 
 use crate::nemesis::{BLOB_ALL, MACHINE_DRAIN, RESPAWN, RESTORE};
-use crate::workload::{AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, FILES, JOBS, MOVES, ROLLOUTS};
+use crate::workload::{
+    AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, FILES, FILES_SYNC, JOBS, MOVES, ROLLOUTS,
+};
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
 const SETS: [(&str, &[&str], bool); 36] = [
@@ -181,22 +183,15 @@ const SERVICE_SETS: [(&str, &[&str], bool); 14] = [
     ),
 ];
 
-/// The fault sets that only `files` has.
-const FILE_SETS: [(&str, &[&str], bool); 5] = [
+/// The fault sets that only `files` and `files-sync` have.
+const FILE_SETS: [(&str, &[&str], bool); 6] = [
+    ("machines die and reboot", &["host-death", "host-reboot"], true),
+    ("reboots", &["host-reboot", "host-blackout"], false),
+    ("power cut of everything", &["host-power-all"], false),
+    ("machines' disks full", &["host-disk-full", "host-death"], false),
+    ("quota full", &["quota"], false),
     (
-        "files, machines die and reboot",
-        &["host-death", "host-reboot"],
-        true,
-    ),
-    ("files, reboots", &["host-reboot", "host-blackout"], false),
-    (
-        "files, machines' disks full",
-        &["host-disk-full", "host-death"],
-        false,
-    ),
-    ("files, quota full", &["quota"], false),
-    (
-        "files, machines and managers",
+        "machines and managers",
         &["host-death", "kill-all", "partition-leader", "power-all", RESPAWN],
         false,
     ),
@@ -205,14 +200,14 @@ const FILE_SETS: [(&str, &[&str], bool); 5] = [
 /// The fault sets that only `jobs` has.
 const JOB_SETS: [(&str, &[&str], bool); 4] = [
     (
-        "jobs, a reboot and a week off",
+        "a reboot and a week off",
         &["machine-reboot", "week-all-off"],
         true,
     ),
-    ("jobs, machines", &["machine"], false),
-    ("jobs, drains", &[MACHINE_DRAIN], false),
+    ("machines", &["machine"], false),
+    ("drains", &[MACHINE_DRAIN], false),
     (
-        "jobs, planned",
+        "planned",
         &["planned-restart", "planned-replace", "planned-readdress"],
         false,
     ),
@@ -226,7 +221,7 @@ pub(super) struct Set {
     pub is_quick: bool,
 }
 
-/// The runs of the tables above, and `bank`, `files` and `jobs` under each of their distinct fault sets that needs no application.
+/// The runs of the tables above, and `bank`, `files`, `files-sync` and `jobs` under each of their distinct fault sets that needs no application.
 pub(super) fn sets() -> Vec<Set> {
     let all = SETS.into_iter().map(|set| ("all", set));
     let all = all
@@ -253,7 +248,11 @@ pub(super) fn sets() -> Vec<Set> {
             });
         }
     }
-    for (workloads, own) in [(FILES, &FILE_SETS[..]), (JOBS, &JOB_SETS[..])] {
+    for (workloads, own) in [
+        (FILES, &FILE_SETS[..]),
+        (FILES_SYNC, &FILE_SETS[..]),
+        (JOBS, &JOB_SETS[..]),
+    ] {
         // A restore forgets the attempts since its backup.
         let shared = bank
             .iter()
@@ -267,10 +266,14 @@ pub(super) fn sets() -> Vec<Set> {
         });
         let own = own
             .iter()
-            .map(|&(name, faults, is_quick)| (name.to_owned(), faults, is_quick));
+            .map(|&(name, faults, is_quick)| (format!("{workloads}, {name}"), faults, is_quick));
         sets.extend(own.chain(shared).map(|(name, faults, is_quick)| Set {
             name,
-            workloads,
+            // `jobs` alone writes too few entries for the snapshots that these faults need.
+            workloads: match workloads {
+                JOBS if faults.iter().any(|fault| fault.starts_with("damage-snapshot")) => "jobs,register",
+                _ => workloads,
+            },
             faults,
             is_quick,
         }));

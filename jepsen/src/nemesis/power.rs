@@ -71,10 +71,7 @@ impl Fault for Power {
         }
         ctx.stay().await;
         for node in &nodes {
-            if let Some(disk) = &node.disk {
-                disk.power_on();
-            }
-            node.start().await?;
+            power_on(node).await?;
         }
         Ok(Effect {
             in_effect: cuts.len() == nodes.len() && lost > 0,
@@ -83,6 +80,14 @@ impl Fault for Power {
             violation: None,
         })
     }
+}
+
+pub(super) async fn power_on(node: &Node) -> Result<()> {
+    if let Some(disk) = &node.disk {
+        disk.power_on();
+    }
+    node.start().await?;
+    Ok(())
 }
 
 fn unsynced(dropped: &Dropped) -> u64 {

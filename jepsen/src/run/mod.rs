@@ -80,8 +80,19 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         service || !plan.tools.service,
         "these faults need `--workload availability`"
     );
-    let files = workloads.iter().any(|one| one.name() == workload::FILES);
-    ensure!(files || !plan.tools.files, "these faults need `--workload files`");
+    let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
+    ensure!(
+        !(runs(workload::FILES) && runs(workload::FILES_SYNC)),
+        "`files` and `files-sync` have the same agents, so choose one of them"
+    );
+    let files_workload = [workload::FILES, workload::FILES_SYNC]
+        .into_iter()
+        .find(|name| runs(name));
+    let files = files_workload.is_some();
+    ensure!(
+        files || !plan.tools.files,
+        "these faults need `--workload files` or `--workload files-sync`"
+    );
     ensure!(
         !(files && plan.tools.calendar),
         "`files` compares the dates of saves with the real time, so it cannot run under `week` faults"
@@ -118,7 +129,6 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         let binary = machine.static_binary.iter();
         settings.extend(binary.map(|path| format!("adoption.binary={}", path.display())));
     }
-    let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
     if runs(workload::ROLLOUTS) || runs(workload::BANK) || files {
         // These write little, and their runs need snapshots too.
         settings.push("raft.snapshot_every=100".to_owned());
@@ -133,6 +143,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::BANK,
         workload::BACKLOG,
         workload::FILES,
+        workload::FILES_SYNC,
         workload::JOBS,
     ]
     .into_iter()
@@ -150,7 +161,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         engine: plan.tools.engines,
         agent_files: agent_files.clone(),
         service,
-        files,
+        files: files_workload,
         volumes: plan.tools.volumes,
         disks: plan.tools.disks,
         clocks: plan.tools.clocks,

@@ -42,7 +42,8 @@ pub use self::bank::NAME as BANK;
 pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
-pub use self::files::{AGENTS as SQLITE_AGENTS, NAME as FILES};
+pub(crate) use self::files::agents_of as sqlite_agents;
+pub use self::files::{NAME as FILES, SYNC_NAME as FILES_SYNC};
 pub use self::jobs::NAME as JOBS;
 pub use self::messages::BACKLOG;
 pub use self::moves::NAME as MOVES;
@@ -141,6 +142,7 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(moves::Moves::default()));
     known.push(Arc::new(bundles::Bundles::default()));
     known.push(Arc::new(files::Files::default()));
+    known.push(Arc::new(files::Files::with_sync()));
     known.push(Arc::new(bank::Bank::default()));
     known.push(Arc::new(messages::Messages::backlog()));
     known.push(Arc::new(availability::Availability::default()));

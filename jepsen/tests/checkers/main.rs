@@ -17,4 +17,5 @@ mod rollouts;
 mod script;
 mod simulated;
 mod slow;
+mod sync;
 mod times;

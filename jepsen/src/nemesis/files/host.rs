@@ -4,17 +4,24 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use futures::future::{join_all, try_join_all};
+use quorate::model::AgentState;
+use rand::Rng;
 use serde_json::json;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{LONGEST, POLL};
-use crate::cluster::Runner;
+use crate::cluster::{PowerCut, Runner};
 use crate::nemesis::outage::effect;
 use crate::nemesis::partition::between;
 use crate::nemesis::target::numbers;
-use crate::nemesis::{Effect, NemesisContext, kill};
-use crate::workload::SQLITE_AGENTS;
+use crate::nemesis::{Effect, NemesisContext, kill, power};
+
+/// What an agent must achieve on another machine before its own returns.
+pub(super) enum Until {
+    Running,
+    Served,
+}
 
 /// Waits until the agent is placed.
 async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
@@ -29,33 +36,58 @@ async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
     }
 }
 
+/// Returns a violation unless the agent gets so far without this machine.
+async fn await_elsewhere(ctx: &NemesisContext, agent: &str, host: &Runner, until: Until) -> Option<String> {
+    let runs_elsewhere = async {
+        while !ctx.cluster.client.agent(agent).await.is_ok_and(|view| {
+            view.state == AgentState::Running
+                && view.container_name.is_some_and(|name| name.as_str() != host.name)
+        }) {
+            sleep(POLL).await;
+        }
+    };
+    let (verb, is_reached) = match until {
+        Until::Running => ("run", timeout(LONGEST, runs_elsewhere).await.is_ok()),
+        Until::Served => (
+            "serve",
+            ctx.cluster.streaks.await_success(&[agent], LONGEST).await,
+        ),
+    };
+    (!is_reached).then(|| format!("{agent} did not {verb} while {} was down", host.name))
+}
+
 /// Half of the time the leader dies too. The machine returns with its outdated directory, which must not be used again.
-pub(super) async fn die(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+pub(super) async fn die(ctx: &NemesisContext, agent: &str, until: Until) -> Result<Effect> {
     let (cluster, host) = (&ctx.cluster, host_of(ctx, agent).await);
     let links = between(&[host.node], &numbers(&cluster.nodes));
     // First, because a dead machine does not reset its connections.
     cluster.network.cut(&links).await?;
     let dropped = host.cut_power().await?;
     let meanwhile = kill::stay(ctx).await?;
-    let is_served = cluster.streaks.await_success(&[agent], LONGEST).await;
+    let violation = await_elsewhere(ctx, agent, &host, until).await;
     cluster.network.mend(&links).await?;
     host.start().await?;
     let evidence = json!({"runner": host.name, "dropped": dropped, "meanwhile": meanwhile.evidence});
     Ok(Effect {
         leader_due: meanwhile.leader_due,
-        violation: (!is_served).then(|| format!("{agent} did not serve while {} was down", host.name)),
+        violation,
         ..effect(dropped, evidence)
     })
 }
 
 /// The machine of each agent.
 async fn placements(ctx: &NemesisContext) -> Vec<String> {
-    join_all(SQLITE_AGENTS.map(|agent| async move { host_of(ctx, agent).await.name.clone() })).await
+    let agents = ctx.cluster.sqlite_agents().iter().copied();
+    let hosts = join_all(agents.map(|agent| host_of(ctx, agent)).collect::<Vec<_>>()).await;
+    hosts.iter().map(|host| host.name.clone()).collect()
 }
 
 /// Waits until the agents serve again. Returns a violation if any has left its machine, and with it the writes since its last save.
 async fn check_stayed(ctx: &NemesisContext, before: Vec<String>) -> Option<String> {
-    ctx.cluster.streaks.await_success(&SQLITE_AGENTS, LONGEST).await;
+    ctx.cluster
+        .streaks
+        .await_success(ctx.cluster.sqlite_agents(), LONGEST)
+        .await;
     let after = placements(ctx).await;
     (after != before).then(|| format!("a reboot moved the agents from {before:?} to {after:?}"))
 }
@@ -85,6 +117,34 @@ pub(super) async fn black_out(ctx: &NemesisContext) -> Result<Effect> {
         ..effect(
             !dropped.contains(&false),
             json!({"dead": dead, "dropped": dropped}),
+        )
+    })
+}
+
+/// The agent can get its files only from what the managers had synced. Half of their other writes survive, with torn pages.
+pub(super) async fn cut_all_power(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
+    let (managers, hosts) = (ctx.running().await?, &ctx.cluster.runners);
+    let (own, seed): (_, u64) = (host_of(ctx, agent).await, ctx.chance(Rng::random));
+    let (cuts, dropped) = tokio::try_join!(
+        try_join_all(managers.iter().map(|node| node.cut_power(0, 0.5, seed))),
+        try_join_all(hosts.iter().map(|host| host.cut_power())),
+    )?;
+    for node in &managers {
+        node.await_end().await?;
+        power::power_on(node).await?;
+    }
+    for host in hosts.iter().filter(|host| host.name != own.name) {
+        host.start().await?;
+    }
+    let violation = await_elsewhere(ctx, agent, &own, Until::Served).await;
+    own.start().await?;
+    let is_cut = cuts.iter().all(|cut| matches!(cut, PowerCut::Done { .. }));
+    Ok(Effect {
+        leader_due: true,
+        violation,
+        ..effect(
+            is_cut && !dropped.contains(&false),
+            json!({"runner": own.name, "managers": cuts.len(), "dropped": dropped}),
         )
     })
 }

@@ -1,4 +1,4 @@
-//! Faults for the `files` workload: the machine of one of its agents fails, or the cluster has no room for its saves.
+//! Faults for `files` and `files-sync`: the machine of an agent fails, or the cluster has no room for its saves.
 
 mod host;
 mod quota;
@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 pub use self::quota::SMALL_QUOTA;
 use super::{Effect, Fault, NemesisContext, Tools};
-use crate::workload::SQLITE_AGENTS;
 
 /// Recorded when the managers list a save: `{agent: its date}`.
 pub const SAVE_SEEN: &str = "save-seen";
@@ -33,16 +32,18 @@ pub enum FilesFault {
     Death,
     Reboot,
     Blackout,
+    PowerAll,
     DiskFull,
     QuotaFull,
     QuotaDeath,
 }
 
 impl FilesFault {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Death,
         Self::Reboot,
         Self::Blackout,
+        Self::PowerAll,
         Self::DiskFull,
         Self::QuotaFull,
         Self::QuotaDeath,
@@ -72,6 +73,7 @@ impl Fault for FilesFault {
             Self::Death => "host-death",
             Self::Reboot => REBOOT_IN_PLACE,
             Self::Blackout => "host-blackout",
+            Self::PowerAll => "host-power-all",
             Self::DiskFull => "host-disk-full",
             Self::QuotaFull => "quota-full",
             Self::QuotaDeath => "quota-death",
@@ -83,6 +85,9 @@ impl Fault for FilesFault {
             Self::Death => "a machine loses power, and stays down until its agent serves elsewhere",
             Self::Reboot => "a machine loses power and everything that was not synced, and boots at once",
             Self::Blackout => "all machines reboot after a power cut, while all managers are killed",
+            Self::PowerAll => {
+                "all machines and managers lose power at once, and an agent's machine stays down"
+            }
             Self::DiskFull => "a machine's disk fills up, and has room again later",
             Self::QuotaFull => "other checkpoints use up `blobs.quota` until saves fail",
             Self::QuotaDeath => "the same, and then a machine dies",
@@ -92,6 +97,7 @@ impl Fault for FilesFault {
     fn tools(&self) -> Tools {
         Tools {
             files: true,
+            disks: *self == Self::PowerAll,
             volumes: *self != Self::QuotaFull,
             quota: matches!(self, Self::QuotaFull | Self::QuotaDeath),
             ..Tools::default()
@@ -103,14 +109,16 @@ impl Fault for FilesFault {
     }
 
     async fn strike(&self, ctx: &NemesisContext) -> Result<Effect> {
-        let agent = SQLITE_AGENTS[ctx.chance(|chance| chance.random_range(0..SQLITE_AGENTS.len()))];
+        let agents = ctx.cluster.sqlite_agents();
+        let agent = agents[ctx.chance(|chance| chance.random_range(0..agents.len()))];
         await_save(ctx, agent).await;
         // The fault must be able to meet any step of a later save.
         ctx.stay().await;
         match self {
-            Self::Death => host::die(ctx, agent).await,
+            Self::Death => host::die(ctx, agent, host::Until::Served).await,
             Self::Reboot => host::reboot(ctx, agent).await,
             Self::Blackout => host::black_out(ctx).await,
+            Self::PowerAll => host::cut_all_power(ctx, agent).await,
             Self::DiskFull => host::fill_disk(ctx, agent).await,
             Self::QuotaFull | Self::QuotaDeath => quota::exhaust(ctx, agent, *self == Self::QuotaDeath).await,
         }

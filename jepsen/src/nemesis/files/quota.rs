@@ -5,9 +5,11 @@ use quorate::client::{Client, Condition, Page};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{LONGEST, POLL, await_save, host};
+use super::host::{self, Until};
+use super::{LONGEST, POLL, await_save};
 use crate::nemesis::outage::effect;
 use crate::nemesis::{Effect, NemesisContext};
+use crate::workload::FILES_SYNC;
 
 /// The managers' setting in a run with these faults.
 pub const SMALL_QUOTA: &str = "blobs.quota=64MiB";
@@ -25,7 +27,9 @@ pub(super) async fn exhaust(ctx: &NemesisContext, agent: &str, host_dies: bool) 
         let health = fill(client, agent).await?;
         ctx.stay().await;
         let mut effect = if host_dies {
-            host::die(ctx, agent).await?
+            // With `sync`, no write may succeed while the quota is used up.
+            let has_sync = ctx.cluster.files == Some(FILES_SYNC);
+            host::die(ctx, agent, if has_sync { Until::Running } else { Until::Served }).await?
         } else {
             effect(true, json!({}))
         };

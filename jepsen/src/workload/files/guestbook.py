@@ -1,12 +1,15 @@
 """A guestbook that keeps its entries in SQLite, and one uploaded file for each entry.
 
-Usage: PORT=8000 python3 guestbook.py DATA_DIRECTORY JOURNAL_MODE
+Usage: PORT=8000 python3 guestbook.py DATA_DIRECTORY JOURNAL_MODE SYNCHRONOUS [consume]
 
     GET  /                      the id of this process
     GET  /PROCESS               checks the database and the uploads, and lists the entries
     POST /PROCESS/AFTER/ENTRY   adds an entry, if AFTER is the last one (0 for none); the body is its upload
 
-A request for another process, or after another entry, gets 409. An entry and its upload are synced before the response.
+A request for another process, or after another entry, gets 409. An entry and its upload are synced before the response,
+unless SYNCHRONOUS is OFF.
+
+With `consume`, the program also stores each message of its mailbox as an entry, and then acknowledges it.
 """
 
 import hashlib
@@ -15,12 +18,16 @@ import os
 import sqlite3
 import sys
 import threading
+import time
 import uuid
 from collections.abc import Callable
 from functools import cache
+from http.client import HTTPException
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
+from typing import Any
+from urllib.request import ProxyHandler, Request, build_opener
 
 DATA = Path(sys.argv[1]).absolute()
 PROCESS = uuid.uuid4().hex
@@ -33,8 +40,7 @@ Response = tuple[int, object]
 def database() -> sqlite3.Connection:
     """Opens the database on first use, so that damage is reported in a response and does not prevent the start."""
     db = sqlite3.connect(DATA / "guestbook.db", check_same_thread=False)
-    # FULL would not sync the removal of a rollback journal, which is the commit.
-    db.execute("PRAGMA synchronous = EXTRA")
+    db.execute(f"PRAGMA synchronous = {sys.argv[3]}")
     db.execute(f"PRAGMA journal_mode = {sys.argv[2]}")
     # The log wraps around several times even in a short run.
     db.execute("PRAGMA wal_autocheckpoint = 100")
@@ -48,6 +54,8 @@ def upload_of(entry: int) -> Path:
 
 
 def sync(path: Path) -> None:
+    if sys.argv[3] == "OFF":
+        return
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -56,10 +64,14 @@ def sync(path: Path) -> None:
 
 
 def add(after: int, entry: int, upload: bytes) -> Response:
-    db = database()
-    (last,) = db.execute("SELECT entry FROM entries ORDER BY position DESC LIMIT 1").fetchone() or (0,)
+    (last,) = database().execute("SELECT entry FROM entries ORDER BY position DESC LIMIT 1").fetchone() or (0,)
     if last != after:
         return 409, f"the last entry is {last}"
+    store(entry, upload)
+    return 200, entry
+
+
+def store(entry: int, upload: bytes) -> None:
     partial, path = DATA / "upload.partial", upload_of(entry)
     partial.write_bytes(upload)
     sync(partial)
@@ -67,9 +79,40 @@ def add(after: int, entry: int, upload: bytes) -> Response:
     partial.rename(path)
     for directory in (path.parent, path.parent.parent, DATA):
         sync(directory)
-    with db:
+    with database() as db:
         db.execute("INSERT INTO entries (entry, sha256) VALUES (?, ?)", (entry, hashlib.sha256(upload).hexdigest()))
-    return 200, entry
+
+
+def local_api(path: str, body: object) -> Any:
+    headers = {"Authorization": f"Bearer {os.environ['QUORATE_API_TOKEN']}", "Content-Type": "application/json"}
+    request = Request(f"{os.environ['QUORATE_API_URL']}/v1/{path}", json.dumps(body).encode(), headers)
+    with build_opener(ProxyHandler({})).open(request, timeout=30) as response:
+        return json.load(response)
+
+
+def consume() -> None:
+    done: list[int] = []
+    while True:
+        try:
+            # The three ways to acknowledge take turns: an `ack`, a commit, and the next `receive`.
+            if done and done[0] % 3 == 0:
+                local_api("hub/ack", {"numbers": done})
+                done = []
+            elif done and done[0] % 3 == 1:
+                local_api("commit", {"ack": done})
+                done = []
+            messages = local_api("hub/receive", {"ack": done, "max": 10, "wait_seconds": 2})["messages"]
+            for message in messages:
+                entry = int(message["text"])
+                with LOCK:
+                    if not database().execute("SELECT 1 FROM entries WHERE entry = ?", (entry,)).fetchall():
+                        store(entry, message["text"].encode() * 100)
+            done = [message["number"] for message in messages]
+        except (OSError, HTTPException, sqlite3.Error) as error:
+            # The messages are delivered again after their deadline.
+            print(f"cannot consume: {error}", file=sys.stderr)
+            done = []
+            time.sleep(0.2)
 
 
 def has_upload(entry: int, sha256: str) -> bool:
@@ -126,5 +169,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    if sys.argv[4:] == ["consume"]:
+        threading.Thread(target=consume, daemon=True).start()
     ThreadingTCPServer.allow_reuse_address = True
     ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()

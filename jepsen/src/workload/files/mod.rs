@@ -1,7 +1,10 @@
 //! Clients add rows and uploads, through the gateways, to an SQLite application that knows only its data directory and its port.
 //!
 //! Faults that strike only managers restore nothing. So each agent is moved at the end, which reads back the saves of the whole run.
+//!
+//! `files-sync` gives the agents `sync`, and adds one that stores durable messages.
 
+mod messages;
 mod visitor;
 
 use std::fs;
@@ -22,20 +25,43 @@ use crate::checker::{self, Verdict};
 use crate::history::History;
 
 pub const NAME: &str = "files";
+pub const SYNC_NAME: &str = "files-sync";
 
-/// Each is named after its journal mode.
-pub const AGENTS: [&str; 2] = ["sqlite-wal", "sqlite-delete"];
+/// The agents that take requests are named after their journal mode.
+const WAL: &str = "sqlite-wal";
+const ROLLBACK: &str = "sqlite-delete";
+const CONSUMER: &str = "sqlite-messages";
+
+/// The SQLite agents of a workload. Other workloads have none.
+pub(crate) fn agents_of(workload: &str) -> &'static [&'static str] {
+    match workload {
+        NAME => &[WAL, ROLLBACK],
+        SYNC_NAME => &[WAL, ROLLBACK, CONSUMER],
+        _ => &[],
+    }
+}
 
 /// How long a client waits for a response.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Files {
+    sync: bool,
     access: OnceLock<Access>,
+}
+
+impl Files {
+    pub fn with_sync() -> Self {
+        Self {
+            sync: true,
+            ..Self::default()
+        }
+    }
 }
 
 /// The connections and the credentials that all clients share.
 struct Access {
+    workload: &'static str,
     managers: Arc<Vec<Manager>>,
     http: reqwest::Client,
     token: String,
@@ -49,22 +75,45 @@ const CONSTRAINT: &str = "interpreter/bash";
 
 const PROGRAM: &str = include_str!("guestbook.py");
 
+/// The program's arguments after its directory.
+///
+/// With `sync`, the program syncs nothing, so only Quorate can keep its files whole through a power cut.
+/// EXTRA differs from FULL in syncing the removal of a rollback journal, which is the commit.
+fn arguments(agent: &str, sync: bool) -> &'static str {
+    match (agent, sync) {
+        (CONSUMER, _) => "wal OFF consume",
+        (WAL, true) => "wal OFF",
+        (WAL, false) => "wal EXTRA",
+        (_, true) => "delete OFF",
+        (_, false) => "delete EXTRA",
+    }
+}
+
 /// The spec of an agent with a state directory. Its saves have the default settings.
-fn spec(agent: &str, program: &Path) -> Result<AgentSpec, serde_json::Error> {
-    let script = format!(r#"{PYTHON} "$0" "$QUORATE_STATE_DIR" "$1""#);
-    serde_json::from_value(json!({
-        "name": agent, "command": "sh", "args": ["-c", script, program, agent.trim_start_matches("sqlite-")],
+fn spec(agent: &str, program: &Path, sync: bool) -> Result<AgentSpec, serde_json::Error> {
+    let script = format!(r#"{PYTHON} "$0" "$QUORATE_STATE_DIR" {}"#, arguments(agent, sync));
+    let mut spec = json!({
+        "name": agent, "command": "sh", "args": ["-c", script, program],
         "expose": {"protocol": "http"}, "checkpoint": {"directory": true}, "constraints": CONSTRAINT,
-    }))
+    });
+    if sync {
+        spec["sync"] = json!(true);
+    }
+    if agent == CONSUMER {
+        spec["local_api"] = json!("loopback");
+        // No fault lasts for so many deadlines.
+        spec["mailbox"] = json!({"ack_seconds": 3, "max_attempts": 1000});
+    }
+    serde_json::from_value(spec)
 }
 
 /// Deploys an agent that writes beside its code, with `quorate deploy` and no setting for its files.
-async fn deploy_project(ctx: &WorkloadContext, agent: &str) -> Result<()> {
+async fn deploy_project(ctx: &WorkloadContext, agent: &str, sync: bool) -> Result<()> {
     let (home, endpoint) = (
         tempfile::tempdir()?,
         ctx.endpoints.first().context("there is no manager")?,
     );
-    let script = format!("{PYTHON} guestbook.py . {}", agent.trim_start_matches("sqlite-"));
+    let script = format!("{PYTHON} guestbook.py . {}", arguments(agent, sync));
     fs::create_dir(home.path().join(agent))?;
     for (name, text) in [
         (&*format!("{agent}/guestbook.py"), PROGRAM),
@@ -75,19 +124,9 @@ async fn deploy_project(ctx: &WorkloadContext, agent: &str) -> Result<()> {
     }
     let urls = Vec::from_iter(ctx.endpoints.iter().map(|one| one.url.as_str())).join(",");
     let output = tokio::process::Command::new(fs::canonicalize(&ctx.product)?)
-        .args([
-            "deploy",
-            agent,
-            "--no-wait",
-            "--expose",
-            "http",
-            "--constraints",
-            CONSTRAINT,
-            "--",
-            "sh",
-            "-c",
-            &script,
-        ])
+        .args(["deploy", agent, "--no-wait", "--expose", "http"])
+        .args(sync.then_some("--sync"))
+        .args(["--constraints", CONSTRAINT, "--", "sh", "-c", &script])
         .current_dir(&home)
         .env_clear()
         .env("HOME", home.path())
@@ -107,18 +146,22 @@ async fn deploy_project(ctx: &WorkloadContext, agent: &str) -> Result<()> {
     Ok(())
 }
 
-async fn deploy(ctx: &WorkloadContext) -> Result<Access> {
+async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access> {
+    let sync = workload == SYNC_NAME;
     quorate::security::install_crypto();
     let program = ctx.agent_files.lives.join("guestbook.py");
     fs::write(&program, PROGRAM)?;
     let managers = Arc::new(managers(&ctx.endpoints)?);
     let api = &managers.first().context("there is no manager")?.api;
     // The seed decides which journal mode is tested in which place.
-    let [in_project, in_directory] = [0, 1].map(|at| AGENTS[((ctx.seed ^ at) & 1) as usize]);
-    deploy_project(ctx, in_project).await?;
-    api.deploy_agent(&spec(in_directory, &program)?).await?;
-    let request = serde_json::from_value(json!({"name": "visitors", "agents": AGENTS}))?;
+    let [in_project, in_directory] = [0, 1].map(|at| [WAL, ROLLBACK][((ctx.seed ^ at) & 1) as usize]);
+    deploy_project(ctx, in_project, sync).await?;
+    for agent in [in_directory].into_iter().chain(sync.then_some(CONSUMER)) {
+        api.deploy_agent(&spec(agent, &program, sync)?).await?;
+    }
+    let request = serde_json::from_value(json!({"name": "visitors", "agents": agents_of(workload)}))?;
     Ok(Access {
+        workload,
         token: api.create_caller_token(&request).await?.token.to_string(),
         http: reqwest::Client::builder().no_proxy().timeout(PATIENCE).build()?,
         managers,
@@ -128,16 +171,19 @@ async fn deploy(ctx: &WorkloadContext) -> Result<Access> {
 #[async_trait]
 impl Workload for Files {
     fn name(&self) -> &'static str {
-        NAME
+        if self.sync { SYNC_NAME } else { NAME }
     }
 
     async fn run(&self, ctx: WorkloadContext) {
-        match deploy(&ctx).await {
+        match deploy(&ctx, self.name()).await {
             Ok(access) => {
                 let access = self.access.get_or_init(|| access);
                 join_all(Visitor::all(&ctx, access).map(Visitor::keep_writing)).await;
             }
-            Err(error) => eprintln!("error: the workload `{NAME}` cannot be set up: {error:#}"),
+            Err(error) => eprintln!(
+                "error: the workload `{}` cannot be set up: {error:#}",
+                self.name()
+            ),
         }
     }
 
@@ -149,8 +195,13 @@ impl Workload for Files {
     }
 
     fn check(&self, history: &History) -> Vec<Verdict> {
-        let mut verdicts = Vec::from(checker::files::check(history, NAME));
-        verdicts.push(checker::enough::check(history, NAME, &["add", "audit", "status"]));
+        let (name, mut needed) = (self.name(), vec!["add", "audit", "status"]);
+        let mut verdicts = Vec::from(checker::files::check(history, name));
+        if self.sync {
+            verdicts.extend(checker::sync::check(history, name, CONSUMER));
+            needed.extend(["send", "drain"]);
+        }
+        verdicts.push(checker::enough::check(history, name, &needed));
         verdicts
     }
 }

@@ -13,7 +13,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{AGENTS, Access, NAME};
+use super::{Access, CONSUMER, agents_of};
 use crate::checker::files::{Add, Audit, Status};
 use crate::history::{Notes, OpKind};
 use crate::stateful::noise;
@@ -21,7 +21,7 @@ use crate::workload::WorkloadContext;
 use crate::workload::attempt::Outcome;
 use crate::workload::client::{Ask, WorkloadClient};
 
-const BETWEEN_WRITES: Duration = Duration::from_millis(40);
+pub(super) const BETWEEN_WRITES: Duration = Duration::from_millis(40);
 const AFTER_FAILURE: Duration = Duration::from_millis(250);
 
 /// How long a move is given before it is requested again.
@@ -32,10 +32,10 @@ const SMALL_UPLOAD: u64 = 400;
 const LARGE_UPLOAD: u64 = 20_000;
 
 pub(super) struct Visitor<'a> {
-    ctx: &'a WorkloadContext,
+    pub ctx: &'a WorkloadContext,
     access: &'a Access,
-    agent: &'static str,
-    client: WorkloadClient,
+    pub agent: &'static str,
+    pub client: WorkloadClient,
     gateway: usize,
     /// The process that was last audited.
     process: String,
@@ -61,12 +61,13 @@ async fn outcome_of(request: RequestBuilder, failure: OpKind) -> Outcome {
 
 impl<'a> Visitor<'a> {
     /// One for each agent.
-    pub fn all(ctx: &'a WorkloadContext, access: &'a Access) -> [Self; AGENTS.len()] {
-        std::array::from_fn(|number| Self {
+    pub fn all(ctx: &'a WorkloadContext, access: &'a Access) -> impl Iterator<Item = Self> {
+        let agents = agents_of(access.workload);
+        (0..agents.len()).map(move |number| Self {
             ctx,
             access,
-            agent: AGENTS[number],
-            client: WorkloadClient::new(ctx, NAME, &access.managers, number),
+            agent: agents[number],
+            client: WorkloadClient::new(ctx, access.workload, &access.managers, number),
             gateway: number,
             process: String::new(),
         })
@@ -79,9 +80,13 @@ impl<'a> Visitor<'a> {
         while let Some(audit) = ctx.stop.run_until_cancelled(self.audit()).await {
             let mut after = audit.rows.last().copied().unwrap_or(0);
             while !ctx.stop.is_cancelled() {
-                tokio::join!(ctx.pace.turn(), sleep(BETWEEN_WRITES));
-                row += 1;
-                let is_added = self.add(Add { row, after }).await;
+                let is_added = if self.agent == CONSUMER {
+                    self.send_batch(&mut row).await
+                } else {
+                    tokio::join!(ctx.pace.turn(), sleep(BETWEEN_WRITES));
+                    row += 1;
+                    self.add(Add { row, after }).await
+                };
                 ctx.streaks.note(self.agent, 0, is_added);
                 if !is_added {
                     break;
@@ -94,6 +99,9 @@ impl<'a> Visitor<'a> {
 
     /// Returns when the agent has been audited in another container.
     pub async fn move_and_audit(mut self) {
+        while self.agent == CONSUMER && !self.drain().await {
+            self.back_off().await;
+        }
         let (agent, origin) = (self.agent, self.audit().await.directory);
         loop {
             let api = self.client.manager().api.clone();
