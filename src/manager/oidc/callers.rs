@@ -15,6 +15,7 @@ use super::{
     jwt::{Jwt, JwtError, unverified_claims},
     keys::KeySet,
     lock, now,
+    refusal::unmatched,
 };
 use crate::{
     model::{Revision, SsoRule, Timestamp, hub::Key},
@@ -77,7 +78,7 @@ pub(super) fn decide(jwt: &Jwt<'_>, state: &State) -> Result<JwtCaller, JwtError
     });
     let grants: Vec<_> = grants.collect();
     if grants.is_empty() {
-        return Err(jwt.unmatched());
+        return Err(unmatched(jwt, state, None));
     }
     Ok(JwtCaller {
         issuer: jwt.issuer.clone(),
@@ -140,7 +141,8 @@ impl Verifier {
             return Err(jwt.misaddressed());
         }
         let keys = self.verify(&jwt, &state).await?;
-        let caller = Arc::new(decide(&jwt, &state)?);
+        let caller = decide(&jwt, &state).inspect_err(|error| self.log_refusal(&jwt, &state, error));
+        let caller = Arc::new(caller?);
         let verified = Verified {
             caller: Arc::clone(&caller),
             rules_version,

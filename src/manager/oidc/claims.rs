@@ -10,6 +10,9 @@ use crate::model::{SsoRuleSpec, text::sanitize};
 /// The longest name of a person or job in the audit log, in characters.
 const MAX_NAME: usize = 256;
 
+/// The claims that name the client to which a JWT was issued: in OpenID Connect, in RFC 9068, at Okta and at Microsoft Entra.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
+
 #[derive(Debug, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Claims(Map<String, Value>);
@@ -47,7 +50,7 @@ fn is_match(pattern: &str, text: &str) -> bool {
 
 impl Claims {
     /// An email address that the issuer marks as unverified counts as absent.
-    fn get(&self, name: &str) -> Option<&Value> {
+    pub fn get(&self, name: &str) -> Option<&Value> {
         let is_unverified = name == "email"
             && self
                 .one("email_verified")
@@ -93,13 +96,37 @@ impl Claims {
 
     /// Whether the rule accepts these claims.
     pub fn satisfy(&self, rule: &SsoRuleSpec) -> bool {
-        self.is_addressed_to(rule)
-            && rule.claims.iter().all(|(name, patterns)| {
-                let values = self.all(name);
-                values
-                    .iter()
-                    .any(|value| patterns.iter().any(|pattern| is_match(pattern, value)))
-            })
+        self.is_addressed_to(rule) && self.other_client(rule).is_none() && self.unmet(rule).next().is_none()
+    }
+
+    /// The rule's conditions that these claims do not meet.
+    pub fn unmet<'a>(&'a self, rule: &'a SsoRuleSpec) -> impl Iterator<Item = (&'a String, &'a Vec<String>)> {
+        rule.claims.iter().filter(|(name, patterns)| {
+            let values = self.all(name);
+            !values
+                .iter()
+                .any(|value| patterns.iter().any(|pattern| is_match(pattern, value)))
+        })
+    }
+
+    /// For a rule for people, the claim that says that the JWT was issued to another client.
+    ///
+    /// Issuers add a client to `aud` for other reasons, such as a role that the user has in it. Without this check, any application
+    /// that holds the user's access token could sign in (OpenID Connect Core, section 3.1.3.7). A rule with its own condition on
+    /// such a claim has chosen its clients.
+    pub fn other_client(&self, rule: &SsoRuleSpec) -> Option<&'static str> {
+        if !rule.browser || CLIENT_CLAIMS.iter().any(|name| rule.claims.contains_key(*name)) {
+            return None;
+        }
+        let name = CLIENT_CLAIMS
+            .into_iter()
+            .find(|name| self.get(name).is_some_and(|value| !value.is_null()))?;
+        (self.text(name) != Some(rule.audience.as_str())).then_some(name)
+    }
+
+    /// The claims as they arrived, by name.
+    pub fn entries(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.0.iter()
     }
 
     /// The name of the person or job, for people to read.

@@ -141,13 +141,4 @@ impl<'a> Jwt<'a> {
             sanitize(&self.claims.all("aud").join(", "), 200)
         ))
     }
-
-    /// The error for an authentic JWT that meets the conditions of no rule.
-    pub fn unmatched(&self) -> JwtError {
-        JwtError::Denied(format!(
-            "no rule gives access to `{}` (subject `{}`): ask an administrator to compare the rules with the JWT's claims",
-            self.claims.display_name(),
-            self.subject
-        ))
-    }
 }

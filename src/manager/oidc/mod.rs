@@ -15,6 +15,7 @@ mod fetch;
 mod issuers;
 mod jwt;
 mod keys;
+mod refusal;
 mod rules;
 mod sign_in;
 #[cfg(test)]
@@ -41,6 +42,7 @@ use crate::{
     consensus::Consensus,
     destinations::Destinations,
     model::Timestamp,
+    rate_limit::TokenBucket,
     state::State,
     task::spawn_boxed,
 };
@@ -59,6 +61,7 @@ struct Shared {
     /// The issuers that rules name, by URL.
     issuers: Mutex<BTreeMap<String, Arc<Issuer>>>,
     callers: CallerCache,
+    refusal_log: Mutex<TokenBucket>,
 }
 
 impl fmt::Debug for Verifier {
@@ -75,6 +78,7 @@ impl Verifier {
             destinations,
             issuers: Mutex::default(),
             callers: CallerCache::default(),
+            refusal_log: Mutex::new(TokenBucket::full(refusal::LOG_RATE)),
         }));
         spawn_boxed(shutdown.run_until_cancelled_owned(verifier.clone().maintain()));
         verifier

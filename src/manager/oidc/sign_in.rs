@@ -9,6 +9,7 @@ use super::{
     Verifier,
     jwt::{Jwt, JwtError},
     now,
+    refusal::unmatched,
 };
 use crate::{
     model::{Name, Revision, Role, Scope, SsoIdentity, SsoRule, SsoRuleSpec},
@@ -38,7 +39,7 @@ impl Verifier {
         let (jwt, state) = (Jwt::parse(text, now())?, self.state());
         check_audience(&jwt, &state)?;
         self.verify(&jwt, &state).await?;
-        decide(&jwt, &state, only)
+        decide(&jwt, &state, only).inspect_err(|error| self.log_refusal(&jwt, &state, error))
     }
 }
 
@@ -81,13 +82,7 @@ pub(super) fn decide(jwt: &Jwt<'_>, state: &State, only: Option<&Name>) -> Resul
             && jwt.claims.satisfy(&rule.spec)
     });
     let Some(best) = rules.iter().copied().max_by_key(|rule| privilege(&rule.spec)) else {
-        return Err(match only {
-            Some(name) => JwtError::Denied(format!(
-                "no rule named `{name}` accepts `{}`",
-                jwt.claims.display_name()
-            )),
-            None => jwt.unmatched(),
-        });
+        return Err(unmatched(jwt, state, only));
     };
     rules.retain(|rule| privilege(&rule.spec) == privilege(&best.spec));
     // A rule for the whole cluster makes the others redundant.

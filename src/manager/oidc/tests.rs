@@ -10,7 +10,7 @@ use super::{
     callers::{self, is_caller_jwt},
     jwt::{Jwt, JwtError, MAX_JWT_BYTES},
     keys::KeySet,
-    now, sign_in,
+    now, refusal, sign_in,
 };
 use crate::{
     command::{Command, NamespaceCommand, Precondition, SsoCommand},
@@ -210,6 +210,79 @@ fn the_rules_with_the_highest_role_are_combined() {
         access(json!(["guests"]), None),
         Err(JwtError::Denied(_))
     ));
+}
+
+#[test]
+fn a_jwt_of_another_application_does_not_sign_in_as_a_person() {
+    let accepts = |rule: &Value, claims: &Value| {
+        let mut cluster = StateFixture::new();
+        put(&mut cluster, "ops", &merged(json!({"role": "operator"}), rule));
+        let usual = json!({"aud": ["quorate", "account"], "groups": ["ops"]});
+        let text = sign(&json!({}), &merged(usual, claims));
+        sign_in::decide(&Jwt::parse(&text, now()).unwrap(), &cluster.state, None).is_ok()
+    };
+    let people = json!({"browser": true});
+    assert!(accepts(&people, &json!({})));
+    for claim in ["azp", "client_id", "cid", "appid"] {
+        assert!(accepts(&people, &json!({ claim: "quorate" })), "{claim}");
+        assert!(!accepts(&people, &json!({ claim: "wiki" })), "{claim}");
+        assert!(!accepts(&people, &json!({ claim: ["wiki"] })), "{claim}");
+    }
+    // A job's JWT is always issued to the job, and a rule may name another client itself.
+    let chosen = json!({"browser": true, "claims": {"groups": ["ops"], "azp": ["wiki"]}});
+    for rule in [json!({}), chosen] {
+        assert!(accepts(&rule, &json!({"azp": "wiki"})), "{rule}");
+    }
+}
+
+#[test]
+fn a_refusal_shows_the_claims_to_their_holder_and_the_conditions_to_admins() {
+    let mut cluster = StateFixture::new();
+    put(
+        &mut cluster,
+        "hidden",
+        &json!({"role": "viewer", "browser": true}),
+    );
+    let many: Vec<_> = (0..900).map(|n| format!("g{n}")).collect();
+    for (claims, shown, logged) in [
+        (
+            json!({}),
+            r#"sub="alice""#,
+            "needs groups to be hidden, but it is absent",
+        ),
+        (
+            json!({"groups": ["/shop"]}),
+            r#"groups=["/shop"]"#,
+            r#"but it is ["/shop"]"#,
+        ),
+        (
+            json!({"_claim_names": {"groups": "src1"}}),
+            "too many",
+            "too many",
+        ),
+        (json!({"hasgroups": true}), "too many", "too many"),
+        (
+            json!({"email": "a@b.example", "email_verified": false}),
+            "not verified",
+            "absent",
+        ),
+        (
+            json!({"azp": "wiki"}),
+            "another application",
+            r#"needs azp to be quorate, but it is "wiki""#,
+        ),
+        (json!({"groups": many, "x\n": "\u{1b}"}), r#"sub="alice""#, "…"),
+    ] {
+        let text = sign(&json!({}), &claims);
+        let jwt = Jwt::parse(&text, now()).unwrap();
+        let error = sign_in::decide(&jwt, &cluster.state, None)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(shown) && !error.contains("hidden"), "{error}");
+        assert!(error.len() < 1000 && !error.contains(char::is_control), "{error}");
+        let log = refusal::failed_conditions(&jwt, &cluster.state);
+        assert!(log.starts_with("rule hidden ") && log.contains(logged), "{log}");
+    }
 }
 
 #[test]

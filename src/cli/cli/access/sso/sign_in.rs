@@ -129,9 +129,14 @@ fn report(
 async fn exchange(client: &Client, jwt: String, rule: Option<Name>) -> Result<NewSsoToken, CliError> {
     let signed_in = client.sso_sign_in(&SsoSignInRequest { jwt, rule }).await;
     signed_in.map_err(|error| {
-        let next = matches!(error.status(), Some(401 | 403))
-            .then(|| "an administrator can list the rules with `quorate sso ls`".to_owned());
-        CliError::from(error).advised(next)
+        let next = match error.status() {
+            Some(401) => Some("an administrator can list the rules with `quorate sso ls`"),
+            Some(403) => Some(
+                "send this error to an administrator; the manager's log names the conditions that failed",
+            ),
+            _ => None,
+        };
+        CliError::from(error).advised(next.map(str::to_owned))
     })
 }
 
