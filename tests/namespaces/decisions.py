@@ -24,13 +24,13 @@ REFUSED = """
     discovery.cancel discovery.get discovery.scan
     emergency_stops.create emergency_stops.get emergency_stops.list emergency_stops.resume
     engines.add engines.get engines.list engines.remove
-    gateway.create_token gateway.get_certificate gateway.list_certificates gateway.renew_certificate gateway.set_policy
+    gateway.get_certificate gateway.list_certificates gateway.renew_certificate gateway.set_policy
     image_policy.set join_tokens.create join_tokens.list join_tokens.revoke liveness.get liveness.set
     namespaces.delete namespaces.put
     networks.connect networks.create networks.disconnect networks.list networks.remove
     pools.create pools.delete pools.update projects.list projects.move settings.change settings.get
     sso.delete_rule sso.get_rule sso.list_rules sso.put_rule tables.container_replicas tables.containers
-    tokens.create tokens.list tokens.revoke
+    tokens.create
 """
 
 # These query parameters cannot name an object, in any operation.
@@ -69,7 +69,7 @@ class Call:
 
 def calls(x: Objects) -> list[Call]:
     """The calls that name the objects `x`. With the token's own objects, they succeed in this order."""
-    return [*agent_reads(x), *lists(x), *data(x), *messages(x), *specs(x), *agent_changes(x)]
+    return [*agent_reads(x), *lists(x), *data(x), *messages(x), *specs(x), *caller_tokens(x), *agent_changes(x)]
 
 
 def agent_reads(x: Objects) -> list[Call]:
@@ -159,6 +159,10 @@ def data(x: Objects) -> list[Call]:
             Call("checkpoints.list", (stored,)),
             Call("checkpoints.list", (stored,), {"digests": "false"}),
             Call("checkpoints.get", (stored, x.checkpoint)),
+            # The stored checkpoint is an upload, which has no list of files.
+            Call("files.list", (stored,), {"at": x.checkpoint, "path": "a"}, also=409),
+            Call("files.get", (stored,), {"at": x.checkpoint, "path": "a"}, also=409),
+            Call("agents.restore", (stored,), body={"to": str(x.checkpoint)}),
             Call("checkpoints.delete", (stored, x.checkpoint), own=is_last),
             Call("checkpoints.put", (stored,), upload, saved, own=is_last),
         ]
@@ -230,6 +234,17 @@ def specs(x: Objects) -> list[Call]:
             Call("agents.update", (f"{OWN}-halted",), query, UNPLACED | {"name": f"{p}-web"}, own=False),
         ]
     return found
+
+
+def caller_tokens(x: Objects) -> list[Call]:
+    p = x.prefix
+    return [
+        Call("gateway.create_token", body={"name": f"{p}-token", "agents": [f"{OWN}-web"]}),
+        Call("gateway.create_token", body={"name": f"{OWN}-caller", "agents": [f"{p}-web"]}),
+        Call("gateway.create_token", body={"name": f"{OWN}-keys", "agents": [], "keys": [f"{p}-keeper@key"]}),
+        Call("tokens.list"),
+        Call("tokens.revoke", (f"{p}-token",)),
+    ]
 
 
 def agent_changes(x: Objects) -> list[Call]:

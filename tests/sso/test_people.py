@@ -39,8 +39,23 @@ class People(SsoTest):
         self.assertEqual(self.login("bob", "--rule blog")["namespaces"], ["blog"])
 
     def test_a_person_without_a_rule_gets_no_context(self) -> None:
-        self.assertIn("no rule gives access to `mallory@example.org`", self.login("mallory", self.address, code=7))
+        refusal = self.login("mallory", self.address, code=7)
+        self.assertRegex(refusal, r'no rule gives access to `mallory@example.org`.*claims are: .*sub="mallory"')
         self.assertEqual(self.quorate("context ls -q"), "")
+
+        def logs() -> str:
+            return self.cluster.dev_log() + "".join(one.read_text() for one in self.cluster.directory.rglob("*.log"))
+
+        until("a manager logs the condition", lambda: "rule shop needs groups to be shop" in logs())
+
+    def test_one_command_revokes_all_tokens_of_a_person(self) -> None:
+        for context, user in (("desk", "alice"), ("laptop", "alice"), ("other", "bob")):
+            self.login(user, f"{self.address} --name {context}")
+        line = f"--dir {self.cluster.directory} token revoke alice@example.org"
+        self.assertIn("2 token(s) of alice@example.org were revoked", self.quorate(line))
+        holders = [one["identity"]["subject"] for one in self.get("tokens")["items"] if "identity" in one]
+        self.assertEqual(holders, ["bob"])
+        self.assertIn("has no tokens", self.quorate(line, 3))
 
     def test_an_ended_sign_in_says_so_and_is_renewed_with_its_port(self) -> None:
         self.login("alice", f"{self.address} --name work --port {REDIRECT_PORT}")

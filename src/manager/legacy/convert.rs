@@ -166,7 +166,8 @@ fn agent(old: &old::Agent, now: Timestamp) -> io::Result<Agent> {
         history: Box::default(),
         rollout: None,
         restarted: 0,
-        runs: None
+        runs: None,
+        withdrawn: Box::default()
     }))
 }
 

@@ -40,6 +40,8 @@ pub use self::encoding::named;
 pub use self::encoding::unknown;
 pub use self::primitives::text;
 pub use access::authority::*;
+#[doc(hidden)]
+pub use access::grant::NamespaceGrant;
 pub use access::namespace::*;
 pub use access::pin::*;
 pub use access::sso::*;

@@ -38,9 +38,8 @@ fn suits(state: &State, agent: &Agent, engine: EngineId) -> Option<bool> {
     }
     let of_namespace = state
         .namespace_of(&agent.spec.name)
-        .map(|one| &one.spec.containers);
-    let mut selectors = of_namespace.into_iter().chain([&agent.spec.constraints]);
-    let failing = selectors.find_map(|selector| selector.failing(|key| container.fact(key)));
+        .and_then(|one| state.excluding_term(one, container));
+    let failing = of_namespace.or_else(|| agent.spec.constraints.failing(|key| container.fact(key)));
     // Only a runner can find out what the image has.
     let is_unknown = container.assessment.is_none() && failing.is_some_and(HostInfo::decides);
     (!is_unknown).then_some(failing.is_none())

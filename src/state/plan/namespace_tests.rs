@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::pool_tests::{POOL, grow, join, pool, step, with_engine, with_full_pool};
+use super::pool_tests::{POOL, create, grow, join, policy, pool, step, with_engine, with_full_pool};
 use crate::{
     command::{AgentCommand, Command, PoolCommand, Preemption},
     model::{AgentId, ContainerId, Desired, Scope},
@@ -127,6 +127,44 @@ fn a_pool_does_not_grow_for_a_namespace_that_excludes_its_containers() {
         .unwrap();
     deploy(&mut bench, 1, "shop-web");
     assert!(demands(&Arc::new(bench.state.clone())).is_empty());
+}
+
+/// `shop` has this selector and an agent with an image, whose pool has no container yet.
+fn with_image(version: u16, selector: &str) -> StateFixture {
+    let mut bench = with_engine(version);
+    bench
+        .put_namespace("shop", json!({"containers": selector}))
+        .unwrap();
+    bench.apply(policy("*", 3)).unwrap();
+    let deployed = bench.deploy(1, |spec| {
+        (spec.name, spec.image) = ("shop-web".parse().unwrap(), Some("app".into()));
+    });
+    deployed.unwrap();
+    bench.apply(create(POOL, "app")).unwrap();
+    bench
+}
+
+#[test]
+fn the_container_of_an_image_needs_no_label_of_the_namespace() {
+    let mut bench = with_image(4, "quorate.team=shop");
+    assert_eq!(demands(&Arc::new(bench.state.clone()))[&POOL].containers, 1);
+    bench.apply(grow(1)).unwrap();
+    join(&mut bench, 1);
+    place_all(&mut bench, &mut Planner::default());
+    assert_eq!(homes(&bench, [1]), [Some(1)]);
+}
+
+#[test]
+fn a_selector_that_keeps_an_image_from_running_is_named() {
+    for (version, selector) in [
+        (3, "quorate.team=shop"),
+        (4, "quorate.team=shop,quorate.machine=own"),
+    ] {
+        let bench = with_image(version, selector);
+        assert!(demands(&Arc::new(bench.state.clone())).is_empty());
+        let why = why_it_waits(&bench.state, 1);
+        assert!(why.contains(selector), "{why}");
+    }
 }
 
 #[test]

@@ -384,13 +384,7 @@ fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -
     let key = image_of(pool);
     let may_suit = |agent: &Agent| {
         let fact = |key: &str| pool.spec.labels.get(key).or_else(|| found.as_ref()?.fact(key));
-        let of_namespace = || {
-            state
-                .namespace_of(&agent.spec.name)?
-                .spec
-                .containers
-                .failing(fact)
-        };
+        let of_namespace = || state.failing_term(state.namespace_of(&agent.spec.name)?, key.is_some(), fact);
         let failing = agent.spec.constraints.failing(fact).or_else(of_namespace);
         agent.spec.image_key() == key && failing.is_some_and(is_unknown)
     };

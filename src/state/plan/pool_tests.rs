@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) const POOL: PoolId = PoolId(1_000);
 
-fn policy(allow: &str, max: u32) -> Command {
+pub(super) fn policy(allow: &str, max: u32) -> Command {
     let policy = json!({"engines": ["e1"], "max": max, "allow": [allow]});
     Command::Pool(PoolCommand::SetImagePolicy {
         policy: serde_json::from_value(policy).unwrap(),
@@ -37,7 +37,7 @@ fn deploy(bench: &mut StateFixture, id: u64, image: &str) -> Result {
     bench.deploy(id, |spec| spec.image = Some(image.into()))
 }
 
-fn create(id: PoolId, image: &str) -> Command {
+pub(super) fn create(id: PoolId, image: &str) -> Command {
     let image = image.into();
     Command::Pool(PoolCommand::CreateForImage { id, image })
 }

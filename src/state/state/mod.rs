@@ -58,6 +58,8 @@ use crate::{
 
 pub use self::access::audit::AuditRecord;
 #[doc(hidden)]
+pub use self::access::namespaces::grants::Excess;
+#[doc(hidden)]
 pub use self::access::namespaces::reads::{Captured, Captures};
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;

@@ -20,7 +20,9 @@ use crate::{
             write::Accepted,
         },
     },
-    api_types::{CapturedNames, Changed, List, NamespaceCaptures, NamespaceView},
+    api_types::{
+        CapturedNames, Changed, ExceededSetting, ExceededSettings, List, NamespaceCaptures, NamespaceView,
+    },
     command::{Command, NamespaceCommand, Outcome},
     http::{Code, Problem, params::Paging, precondition},
     model::{Namespace, NamespaceName, NamespaceSpec},
@@ -31,6 +33,8 @@ use crate::{
 const AT: &str = "/api/v1/namespaces/";
 /// The number of names of each kind in `captures`.
 const LISTED: usize = 20;
+/// The number of values in `exceeded`.
+const LISTED_EXCESSES: usize = 1_000;
 
 pub(in crate::api) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
@@ -42,6 +46,7 @@ fn view_of(state: &state::State, namespace: &Namespace) -> NamespaceView {
         spec: namespace.spec.clone(),
         usage: state.namespace_usage(namespace.name.as_str()),
         captures: None,
+        exceeded: None,
         created_at: namespace.created_at,
         version: namespace.version,
     }
@@ -55,6 +60,22 @@ fn captures_view(captures: Captures) -> NamespaceCaptures {
         configs: names(captures.configs),
         inboxes: names(captures.inboxes),
         topics: names(captures.topics),
+    }
+}
+
+fn exceeded_view(state: &state::State, namespace: &Namespace) -> ExceededSettings {
+    let mut all = state.excesses(namespace);
+    all.sort_by_key(|one| !one.in_effect);
+    let count = all.len() as u64;
+    let first = all.into_iter().take(LISTED_EXCESSES).map(|one| ExceededSetting {
+        object: one.object,
+        setting: one.setting.to_owned(),
+        value: one.value,
+        in_effect: one.in_effect,
+    });
+    ExceededSettings {
+        count,
+        first: first.collect(),
     }
 }
 
@@ -81,7 +102,7 @@ async fn list(State(app): State<App>, request: Request) -> Result<Response, Prob
 
 /// Get a namespace
 ///
-/// Returns its settings, its usage, and the objects that have its prefix.
+/// Returns its settings, its usage, the objects that have its prefix, and their values that the settings do not allow.
 #[utoipa::path(get, path = "/api/v1/namespaces/{name}", tag = "namespaces", operation_id = "namespaces.get",
     params(("name" = NamespaceName, Path), Fresh),
     responses(
@@ -98,6 +119,7 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
     // The usage changes without a new version, so there is no 304.
     let mut response = view.json(&NamespaceView {
         captures: Some(captures_view(view.state.captures(&name, LISTED))),
+        exceeded: Some(exceeded_view(&view.state, namespace)),
         ..view_of(&view.state, namespace)
     });
     let etag = precondition::etag(namespace.version);
@@ -109,6 +131,8 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
 ///
 /// The namespace `shop` owns the agents, secrets, configs, inboxes and topics that are named `shop`, `shop-*` or `shop.*`, including
 /// those that exist already. Use `If-None-Match: *` to create only, or `If-Match` to update only.
+///
+/// A prefix, host, user or priority that the new settings no longer allow ends for the agents that use it.
 #[utoipa::path(put, path = "/api/v1/namespaces/{name}", tag = "namespaces", operation_id = "namespaces.put",
     security(("token" = ["admin"])),
     params(("name" = NamespaceName, Path), Expecting, OnlyCreate, Keyed),

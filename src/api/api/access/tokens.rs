@@ -1,4 +1,4 @@
-//! `/api/v1/tokens`: API tokens. Only administrators see or change them.
+//! `/api/v1/tokens`: API tokens. Admins manage all of them, and the operators of a namespace manage its caller tokens.
 
 use std::sync::Arc;
 
@@ -17,13 +17,16 @@ use crate::{
     api::{
         App, Routes,
         openapi::parameters::{Fresh, Keyed, Paged},
-        request::resource::{self, Named, Resource},
+        request::{
+            context::RequestContext,
+            resource::{self, Named, Resource},
+        },
     },
     api_types::{
         CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, ScopedTokenRequest, TokenView,
     },
     command::{ClusterCommand, Command, Outcome, Precondition},
-    http::{Code, Problem, precondition},
+    http::{Code, Problem, params::Paging, precondition},
     model::{
         CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Scope, Token, TokenId,
         hub::AddressPattern,
@@ -58,6 +61,10 @@ impl Resource for Token {
     fn all(state: &state::State, after: Option<TokenId>) -> impl Iterator<Item = &Arc<Self>> {
         let all = state.tokens();
         all.filter(move |token| after.is_none_or(|after| token.id > after))
+    }
+
+    fn is_in(&self, state: &state::State, scope: &Scope) -> bool {
+        state.shows_token(scope, self)
     }
 
     fn key(&self) -> TokenId {
@@ -95,9 +102,23 @@ impl Named for Token {
     }
 }
 
+/// Admits an admin, or an operator that is limited to namespaces. Operators of the whole cluster manage no tokens.
+async fn admit_issuer(app: &App, request: Request) -> Result<RequestContext, Problem> {
+    let call = app.admit_scoped(request, Action::Write).await?;
+    if call.caller.scope.is_cluster() && !call.caller.role.allows(Action::Admin) {
+        let detail = format!(
+            "token `{}` has the role {:?}, which does not allow this request: use an admin's token, or for a namespace's \
+             caller tokens one of its operators",
+            call.caller.name, call.caller.role
+        );
+        return Err(Problem::new(Code::Forbidden, detail));
+    }
+    Ok(call)
+}
+
 /// List API tokens
 ///
-/// Sorted by id. Secrets are not included.
+/// Sorted by id. Secrets are not included. An operator that is limited to namespaces gets their caller tokens.
 #[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens",
     operation_id = "tokens.list", security(("token" = ["admin"])),
     params(
@@ -106,7 +127,12 @@ impl Named for Token {
     ),
     responses((status = 200, body = List<TokenView>)))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    resource::list::<Token>(&app, request).await
+    let call = admit_issuer(&app, request).await?;
+    let params = call.params(Token::LIST)?;
+    let paging = Paging::of(&params)?;
+    let after = paging.after::<TokenId>()?;
+    let view = app.view(&params).await?;
+    Ok(resource::page::<Token>(&view, &paging, after, &call.caller))
 }
 
 /// Create an API token
@@ -121,7 +147,8 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
 pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    issue(&app, request, |asked: ScopedTokenRequest| match asked.role {
+    let call = app.admit(request, Action::Admin).await?;
+    issue(&app, call, |asked: ScopedTokenRequest| match asked.role {
         Role::Caller => Err(Problem::new(
             Code::InvalidField,
             "a caller token needs its agents: create it with `POST /api/v1/gateway/tokens`",
@@ -142,7 +169,7 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
 /// Create a caller token
 ///
 /// The token can call the named agents through the gateway, and nothing else. It is shown only in this response, and is listed and
-/// revoked like any API token.
+/// revoked like any API token. An operator that is limited to namespaces can create one whose name and agents are all in one of them.
 #[utoipa::path(post, path = "/api/v1/gateway/tokens", tag = "gateway",
     operation_id = "gateway.create_token", security(("token" = ["admin"])),
     params(Keyed),
@@ -151,7 +178,8 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
 async fn create_caller(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    issue(&app, request, |asked: CallerTokenRequest| {
+    let call = admit_issuer(&app, request).await?;
+    issue(&app, call, |asked: CallerTokenRequest| {
         let rate = asked.rate.unwrap_or(DEFAULT_CALLER_RATE);
         let invalid = |why: String| Err(Problem::new(Code::InvalidField, why));
         if !(1..=MAX_GATEWAY_PATTERNS).contains(&(asked.agents.len() + asked.keys.len())) {
@@ -189,11 +217,11 @@ async fn create_caller(State(app): State<App>, request: Request) -> Result<Respo
 /// Creates the token that `describe` reads from the body of a request.
 async fn issue<T: DeserializeOwned>(
     app: &App,
-    request: Request,
+    call: RequestContext,
     describe: impl FnOnce(T) -> Result<(ScopedTokenRequest, Option<Box<CallerScope>>), Problem>,
 ) -> Result<Response, Problem> {
-    let new = app.new_tokens(request.headers())?;
-    let asked = resource::make::<Token, T, ()>(app, request, |asked, id| {
+    let new = app.new_tokens(call.headers())?;
+    let asked = resource::make_admitted::<Token, T, ()>(app, call, |asked, id| {
         let (asked, scope) = describe(asked)?;
         let namespaces = Scope::try_from(asked.namespaces);
         let token = Token {
@@ -219,7 +247,8 @@ async fn issue<T: DeserializeOwned>(
 
 /// Revoke an API token
 ///
-/// Each manager rejects the token as soon as it has applied the revocation.
+/// Each manager rejects the token as soon as it has applied the revocation. An operator that is limited to namespaces can revoke
+/// their caller tokens.
 #[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens",
     operation_id = "tokens.revoke", security(("token" = ["admin"])),
     params(
@@ -232,7 +261,11 @@ async fn issue<T: DeserializeOwned>(
         (status = 409, description = "`busy`: this is the last admin token"),
     ))]
 pub(super) async fn revoke(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    resource::change::<Token>(&app, request, StatusCode::OK, |id, _| {
+    let mut call = admit_issuer(&app, request).await?;
+    let (name, _) = resource::to_change::<Token>(&call)?;
+    let body = call.bytes(0).await?;
+    let origin = call.origin(&body)?;
+    resource::changed::<Token>(&app, origin, &name, StatusCode::OK, |id| {
         Command::Cluster(ClusterCommand::RevokeToken(id))
     })
     .await

@@ -63,7 +63,7 @@ impl Resource for Container {
                 .namespaces()
                 .iter()
                 .filter_map(|name| state.namespace(name.as_str()));
-            let is_usable = own.any(|one| one.spec.containers.failing(|key| container.fact(key)).is_none());
+            let is_usable = own.any(|one| state.excluding_term(one, container).is_none());
             scope.is_cluster() || is_usable && container.is_in(state, scope)
         })
     }

@@ -14,7 +14,8 @@ const SCOPED: &str = "
     containers.get containers.list image_policy.get pools.get pools.list
     dead_letters.get dead_letters.list dead_letters.purge dead_letters.resend
     events.list
-    gateway.get gateway.get_agent gateway.list_agents
+    agents.restore files.get files.list
+    gateway.create_token gateway.get gateway.get_agent gateway.list_agents
     hub.batch hub.request hub.send hub.stats hub.traffic hub.watch mailboxes.list mailboxes.purge topics.list
     inboxes.ack inboxes.delete inboxes.extend inboxes.nack inboxes.put inboxes.receive
     keys.delete keys.get keys.list keys.put
@@ -23,6 +24,7 @@ const SCOPED: &str = "
     secrets.delete secrets.list secrets.put
     sign_in.create_code sign_in.create_token sign_in.identity
     tables.agent_replicas tables.agents tables.mailboxes
+    tokens.list tokens.revoke
 ";
 
 pub(super) fn scoped_operations() -> impl Iterator<Item = &'static str> {

@@ -72,7 +72,13 @@ fn scoped_operations_exist_and_need_no_admin() {
         let found = all.iter().find(|(_, operation)| operation["operationId"] == id);
         let (_, operation) = found.unwrap_or_else(|| panic!("there is no operation `{id}`"));
         assert_eq!(operation["x-namespaces"], true, "{id}");
-        assert_ne!(operation["security"][0]["token"][0], "admin", "{id}");
+        // A namespace's operators manage its caller tokens. In the whole cluster, only admins manage tokens.
+        let is_for_tokens = ["gateway.create_token", "tokens.list", "tokens.revoke"].contains(&id);
+        assert_eq!(
+            operation["security"][0]["token"][0] == "admin",
+            is_for_tokens,
+            "{id}"
+        );
     }
 }
 

@@ -210,7 +210,19 @@ pub(in crate::api) async fn make<R: Resource, T: DeserializeOwned, K>(
     request: Request,
     command: impl FnOnce(T, R::Id) -> Result<(K, Command), Problem>,
 ) -> Result<(Accepted, R::Id, K), Problem> {
-    let mut call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
+    let call = app.admit_with(request, R::WRITE, R::SCOPED_WRITES).await?;
+    make_admitted::<R, T, K>(app, call, command).await
+}
+
+/// As [`make`], for a request that the handler has admitted itself.
+///
+/// # Errors
+/// As [`make`].
+pub(in crate::api) async fn make_admitted<R: Resource, T: DeserializeOwned, K>(
+    app: &App,
+    mut call: RequestContext,
+    command: impl FnOnce(T, R::Id) -> Result<(K, Command), Problem>,
+) -> Result<(Accepted, R::Id, K), Problem> {
     call.params(&[])?;
     precondition::none(call.headers())?;
     let (asked, body) = call.json::<T>().await?;

@@ -45,7 +45,7 @@ pub enum NamespaceCommand {
     /// List namespaces, with their usage and limits
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Show a namespace: its usage, its settings and the objects that it owns
+    /// Show a namespace: its usage, its settings, the objects that it owns and those that exceed the settings
     #[command(visible_aliases = ["inspect", "describe", "show"])]
     Get {
         /// Namespace name
@@ -274,7 +274,38 @@ fn show(output: &Output, view: &NamespaceView) -> Result<(), CliError> {
     let fields = NamespaceView::head(true).into_iter().zip(view.cells(true));
     let rows = fields.map(|(field, value)| vec![format!("{}:", field.to_lowercase()), value]);
     print(aligned(rows).as_bytes())?;
-    print_captured(view)
+    print_captured(view)?;
+    match exceeded(view) {
+        Some(table) => print(format!("These exceed its settings:\n{table}").as_bytes()),
+        None => Ok(()),
+    }
+}
+
+/// A table of the values that the namespace's settings do not allow, if there are any.
+fn exceeded(view: &NamespaceView) -> Option<String> {
+    let all = view.exceeded.as_ref().filter(|all| all.count > 0)?;
+    let rows = all.first.iter().map(|one| {
+        let status = match (one.setting.as_str(), one.in_effect) {
+            ("containers", _) => format!(
+                "still runs there; `quorate agent restart {}` moves it",
+                one.object
+            ),
+            (_, true) => "still in effect, until it is removed from the spec".to_owned(),
+            ("users", false) => "withdrawn; the agent does not run".to_owned(),
+            ("max_priority", false) => format!("withdrawn; it has priority {}", view.spec.max_priority),
+            (_, false) => "withdrawn".to_owned(),
+        };
+        vec![
+            one.object.clone(),
+            format!("{} {}", one.setting, one.value),
+            status,
+        ]
+    });
+    let mut table = aligned(rows);
+    if all.count > all.first.len() as u64 {
+        table += &format!("and {} more\n", all.count - all.first.len() as u64);
+    }
+    Some(table)
 }
 
 fn print_captured(view: &NamespaceView) -> Result<(), CliError> {
@@ -284,8 +315,14 @@ fn print_captured(view: &NamespaceView) -> Result<(), CliError> {
     }
 }
 
-/// A limit below the current usage is accepted, and stops nothing that runs.
+/// Names what exceeds the settings. A limit below the current usage is accepted, and stops nothing that runs.
 fn warn_of_excess(view: &NamespaceView) {
+    if let Some(table) = exceeded(view) {
+        eprint!(
+            "warning: these exceed the settings of namespace {}:\n{table}",
+            view.name
+        );
+    }
     for meter in Meter::all(view) {
         if meter.limit.is_some_and(|limit| meter.used > limit) {
             eprintln!(
@@ -337,10 +374,17 @@ async fn update(
             Err(error) if error.status() == Some(412) && retries.next().is_some() => continue,
             put => put?,
         };
-        warn_of_excess(&view);
-        return context
+        context
             .output
-            .changed(&format!("namespace {name} was updated"), &changed);
+            .changed(&format!("namespace {name} was updated"), &changed)?;
+        // The settings have changed, so a failure to describe them must not fail the command.
+        match client.namespace(name.as_str()).await {
+            Ok(view) => warn_of_excess(&view),
+            Err(_) => eprintln!(
+                "note: `quorate namespace get {name}` shows whether any agent exceeds the new settings"
+            ),
+        }
+        return Ok(());
     }
 }
 

@@ -11,13 +11,14 @@ use crate::{
             listing::{Labelled, Listing},
             names::{NamedKind, Names},
         },
-        output::{Row, end, or_dash, word},
+        output::{Row, all_pages, end, or_dash, word},
     },
     client::{
-        Page,
+        Client, Page,
         types::{CallerTokenRequest, ScopedTokenRequest, TokenView},
     },
-    model::{Name, NamePattern, NamespaceName, Role, hub::AddressPattern},
+    model::{Name, NamePattern, NamespaceName, Role, TokenId, hub::AddressPattern},
+    prefix::Prefix,
     terminal::units::lifetime,
 };
 
@@ -62,7 +63,7 @@ pub enum TokenCommand {
     /// List API tokens, without their secrets
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Revoke API tokens
+    /// Revoke API tokens; the name of a person, such as ada@example.org, revokes all tokens from their sign-ins
     #[command(visible_aliases = ["rm", "remove", "delete"])]
     Revoke {
         #[command(flatten)]
@@ -83,6 +84,41 @@ pub enum TokenRole {
     Viewer,
     /// The permissions of an agent inside its container
     Agent,
+}
+
+impl TokenCommand {
+    /// Adds the namespace's prefix to the names in a scoped token's command. An admin's command takes full names.
+    pub(in crate::cli) async fn enter(&mut self, prefix: &Prefix, client: &Client) -> Result<(), CliError> {
+        let Some(namespace) = prefix.namespace() else {
+            return Ok(());
+        };
+        let takes_prefix = matches!(self, Self::Create { role: None, .. } | Self::Revoke { .. })
+            && !client.identity().await?.namespaces.is_empty();
+        match self {
+            Self::Create {
+                name,
+                agents,
+                namespaces,
+                ..
+            } if takes_prefix => {
+                namespaces.retain(|one| one != namespace);
+                prefix.add(Prefix::name, name)?;
+                for pattern in agents {
+                    prefix.add(Prefix::address_pattern, pattern)?;
+                }
+            }
+            Self::Create { namespaces, .. } if namespaces.is_empty() => {
+                eprintln!("note: the default namespace, {namespace}, does not apply to new tokens");
+            }
+            Self::Revoke { names, .. } if takes_prefix => {
+                for name in names.all.iter_mut().filter(|one| one.parse::<TokenId>().is_err()) {
+                    *name = prefix.name(name);
+                }
+            }
+            Self::Create { .. } | Self::Ls(_) | Self::Revoke { .. } => {}
+        }
+        Ok(())
+    }
 }
 
 /// Parses a pattern of agents or of keys.
@@ -195,16 +231,90 @@ pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result
                 })
                 .await
         }
-        TokenCommand::Revoke { names, sure } => {
-            let act = async |id: &str| {
-                sure.warn(&format!(
-                    "API token {id} will be revoked. Requests that use it will be rejected."
-                ))
-                .await?;
-                let changed = client.revoke_token(id).await?;
-                output.changed(&format!("token {id} was revoked"), &changed)
-            };
-            NamedKind::Token.each(client, &names.all, sure.into(), act).await
+        TokenCommand::Revoke { names, sure } => revoke(context, &names.all, sure).await,
+    }
+}
+
+/// The tokens from the sign-ins of the person or job with this name or subject.
+fn sign_ins(tokens: &[TokenView], person: &str) -> Vec<TokenId> {
+    let own = tokens.iter().filter(|token| {
+        let identity = token.identity.as_ref();
+        identity.is_some_and(|one| one.name.eq_ignore_ascii_case(person) || one.subject == person)
+    });
+    own.map(|token| token.id).collect()
+}
+
+/// Revokes tokens by their names or ids. An argument that is neither may be a person.
+async fn revoke(context: &Context, names: &[String], sure: ConfirmArgs) -> Result<(), CliError> {
+    let Context { client, output } = context;
+    let listed = all_pages(Page::default(), async |page: &Page| client.tokens(page).await);
+    let tokens = listed.await?.items;
+    let is_token = |given: &str| {
+        let mut all = tokens.iter();
+        all.any(|one| one.name.as_str() == given || one.id.to_string() == given)
+    };
+    let act = async |given: &str| {
+        let of_person = sign_ins(&tokens, given);
+        if !is_token(given) && (!of_person.is_empty() || given.contains('@')) {
+            return revoke_sign_ins(context, given, of_person, sure).await;
+        }
+        sure.warn(&format!(
+            "API token {given} will be revoked. Requests that use it will be rejected."
+        ))
+        .await?;
+        let changed = client.revoke_token(given).await?;
+        if !of_person.is_empty() {
+            eprintln!("warning: `{given}` has also signed in; repeat the command to revoke those tokens");
+        }
+        output.changed(&format!("token {given} was revoked"), &changed)
+    };
+    let mut failed = None;
+    for given in names {
+        // The names of a person's tokens start with that person's name, so it must not be taken for a prefix.
+        let done = match sign_ins(&tokens, given).is_empty() {
+            true => {
+                NamedKind::Token
+                    .each(client, std::slice::from_ref(given), sure.into(), &act)
+                    .await
+            }
+            false => act(given).await,
+        };
+        let Err(failure) = done else { continue };
+        let ends = failure.is_of_all();
+        failed = Some(failure.after(failed));
+        if ends {
+            break;
         }
     }
+    failed.map_or(Ok(()), Err)
+}
+
+async fn revoke_sign_ins(
+    context: &Context,
+    person: &str,
+    mut ids: Vec<TokenId>,
+    sure: ConfirmArgs,
+) -> Result<(), CliError> {
+    let Context { client, output } = context;
+    let (count, mut last) = (ids.len(), None);
+    if count > 0 {
+        sure.warn(&format!(
+            "{count} token(s) from the sign-ins of {person} will be revoked."
+        ))
+        .await?;
+    }
+    // The command's own token may be among them, and has to work until the end.
+    let own = client.identity().await?.token_id;
+    ids.sort_by_key(|id| *id == own);
+    for id in ids {
+        match client.revoke_token(&id.to_string()).await {
+            // It has expired since it was listed.
+            Err(error) if error.status() == Some(404) => {}
+            done => last = Some(done?),
+        }
+    }
+    let changed = last.ok_or_else(|| CliError::missing(format!("`{person}` has no tokens")))?;
+    output.changed(&format!("{count} token(s) of {person} were revoked"), &changed)?;
+    eprintln!("note: {person} can sign in again until the account is disabled at the issuer");
+    Ok(())
 }

@@ -376,7 +376,7 @@ fn is_finishing(state: &State, call: &ProxyCall, destination: &Destination) -> b
         .placement(call.stamp.placement)
         .filter(|one| one.role == PlacementRole::Outgoing);
     let agent = outgoing.and_then(|one| state.agent(one.replica.agent));
-    agent.is_some_and(|agent| agent.spec.may_call(&destination.peer.name))
+    agent.is_some_and(|agent| state.granted_spec(agent).may_call(&destination.peer.name))
 }
 
 async fn open(
@@ -426,11 +426,12 @@ fn caller(state: &State, author: &RunnerProposer, call: &ProxyCall) -> Result<St
     let name = state
         .find_agent(&call.agent)
         .map_or(&call.agent, |agent| &agent.spec.name);
-    if !known.spec.is_some_and(|spec| spec.may_call(name)) {
-        let why = format!(
-            "`{}` may not call `{}`: add that name to `allow.call` in the caller's spec",
-            known.from, call.agent
-        );
+    if !known.spec.as_ref().is_some_and(|spec| spec.may_call(name)) {
+        let remedy = known.lost_reach(&call.agent);
+        let remedy = remedy
+            .as_deref()
+            .unwrap_or("add that name to `allow.call` in the caller's spec");
+        let why = format!("`{}` may not call `{}`: {remedy}", known.from, call.agent);
         return Err(HubErrorKind::Forbidden.because(why));
     }
     Ok(format!("agent:{}; epoch={}", known.from, call.stamp.epoch))

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentSpec, Generation, JobRuns, PastSpec, Placement, Replica, ReplicaId, Replicas, Revision, Rollout,
-    Timestamp, encoding::named::named, primitives::id::typed_id,
+    AgentSpec, Generation, JobRuns, NamespaceGrant, PastSpec, Placement, Replica, ReplicaId, Replicas,
+    Revision, Rollout, Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 
 /// Replicas of one agent, at most.
@@ -112,9 +112,16 @@ pub struct Agent {
     pub restarted: Revision,
     /// The progress of its schedule, if the spec has one.
     pub runs: Option<Arc<JobRuns>>,
+    /// The grants that its specs use, and that an admin has withdrawn from its namespace. They have no effect.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub withdrawn: Box<[NamespaceGrant]>,
 }
 
-named!(Agent, omit & ["history", "rollout", "restarted", "runs"]);
+named!(
+    Agent,
+    omit & ["history", "rollout", "restarted", "runs", "withdrawn"]
+);
 
 impl Agent {
     /// The spec of a generation, while it is kept.

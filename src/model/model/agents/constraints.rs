@@ -38,6 +38,16 @@ impl Constraints {
     pub fn failing<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> Option<&str> {
         self.0.as_ref()?.failing(value)
     }
+
+    /// Like [`Self::failing`], but skips the terms whose key is not selected by `applies`.
+    #[doc(hidden)]
+    pub fn failing_among<T: AsRef<str>>(
+        &self,
+        applies: impl Fn(&str) -> bool,
+        value: impl Fn(&str) -> Option<T>,
+    ) -> Option<&str> {
+        self.0.as_ref()?.failing_among(applies, value)
+    }
 }
 
 impl FromStr for Constraints {

@@ -85,6 +85,15 @@ impl Selector {
 
     /// The first term that does not hold, as it was written.
     pub fn failing<T: AsRef<str>>(&self, value: impl Fn(&str) -> Option<T>) -> Option<&str> {
+        self.failing_among(|_| true, value)
+    }
+
+    /// Like [`Self::failing`], but skips the terms whose key is not selected by `applies`.
+    pub(crate) fn failing_among<T: AsRef<str>>(
+        &self,
+        applies: impl Fn(&str) -> bool,
+        value: impl Fn(&str) -> Option<T>,
+    ) -> Option<&str> {
         let holds = |term: &Term| {
             let found = value(term.key.in_text(&self.text));
             let (found, wanted) = (found.as_ref().map(T::as_ref), term.value.in_text(&self.text));
@@ -103,7 +112,8 @@ impl Selector {
                 Relation::Below => order().is_some_and(Ordering::is_lt),
             }
         };
-        let failing = self.terms.iter().find(|term| !holds(term));
+        let mut terms = self.terms.iter();
+        let failing = terms.find(|term| !holds(term) && applies(term.key.in_text(&self.text)));
         failing.map(|term| term.whole.in_text(&self.text))
     }
 

@@ -347,7 +347,7 @@ impl LineKey {
         let own = is_particular(state, agent).then_some(agent.id);
         Self {
             tier: Tier {
-                priority: Reverse(agent.spec.priority),
+                priority: Reverse(state.granted_priority(&agent.spec)),
                 by_class: own.is_none(),
             },
             agent: own,

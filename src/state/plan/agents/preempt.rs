@@ -24,7 +24,7 @@ pub(super) fn victims(
     agent: &Agent,
     replica: ReplicaId,
 ) -> Option<(ContainerId, Vec<PlacementId>)> {
-    if agent.spec.priority == 0 {
+    if state.granted_priority(&agent.spec) == 0 {
         return None;
     }
     let applicant = FeasibilityChecker::of(state, agent).for_replica(replica);
@@ -58,7 +58,7 @@ fn needed<'a>(
             .or_insert_with(|| state.spare(theirs, state.preemption_time()).max(1));
         *spare -= 1;
         (*spare >= 0).then_some(Victim {
-            priority: theirs.spec.priority,
+            priority: state.granted_priority(&theirs.spec),
             id: placement.id,
             resources: state.spec_of(placement)?.resources,
         })

@@ -7,10 +7,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::filter_summary::FilterSummary;
 use crate::{
-    model::{Agent, MAX_REPLICAS, NamespaceName, text::sanitize},
+    model::{Agent, Constraints, MAX_REPLICAS, NamespaceName, text::sanitize},
     state::{
         State,
-        fit::{FeasibilityChecker, Needs},
+        fit::{FeasibilityChecker, FilterFailure, Needs},
     },
 };
 
@@ -60,6 +60,7 @@ impl<'a> Waits<'a> {
         let company = spec.anti_affinity.len()
             + spec.ports.len()
             + spec.depends_on.len()
+            + agent.withdrawn.len()
             + usize::from(spec.has_saves())
             + usize::from(spec.container.is_some() || spec.image.is_some() && spec.replicas > 1);
         let namespace = self.state.namespace_of(&spec.name).map(|one| &one.name);
@@ -103,10 +104,30 @@ impl<'a> Waits<'a> {
                 remedy: "`quorate pool ls` shows the pools of all images",
             };
         }
-        Wait::Refused {
-            why: sanitize(&refusals.reason(), LONGEST).into(),
-            remedy: refusals.remedy(),
+        let (mut why, mut remedy) = (refusals.reason(), refusals.remedy());
+        if let Some(selector) = self
+            .unmet_selector(agent)
+            .filter(|one| !why.contains(one.as_str()))
+        {
+            why += &format!("; its namespace may use only containers that match `{selector}`");
+            remedy = FilterFailure::OutsideNamespace { selector }.remedy();
         }
+        Wait::Refused {
+            why: sanitize(&why, LONGEST).into(),
+            remedy,
+        }
+    }
+
+    /// The selector of an agent's namespace, if no container for the agent's image matches it. No filter reports it when there is no
+    /// such container at all, although it may be the reason that a pool creates none.
+    fn unmet_selector(&self, agent: &Agent) -> Option<&'a Constraints> {
+        let (state, image) = (self.state, agent.spec.image.as_deref());
+        let namespace = state.namespace_of(&agent.spec.name)?;
+        // A selector that needs no label or fact is not in the way.
+        state.failing_term(namespace, image.is_some(), |_| None::<&str>)?;
+        let mut alike = state.containers(None).filter(|one| one.reserved_image() == image);
+        let is_unmet = alike.all(|one| state.excluding_term(namespace, one).is_some());
+        is_unmet.then_some(&namespace.spec.containers)
     }
 }
 

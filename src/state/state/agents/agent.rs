@@ -25,6 +25,7 @@ impl State {
                 let known = self.agent_to_change(*id, condition)?;
                 if *desired == Desired::Running {
                     self.not_covered(&known)?;
+                    self.check_job_start(&known)?;
                 }
                 self.set_desired(&known, *desired)
             }
@@ -83,6 +84,7 @@ impl State {
     }
 
     fn deploy(&mut self, id: AgentId, spec: &Arc<AgentSpec>) -> Decision {
+        let spec = &self.with_retention(None, Arc::clone(spec));
         room(self.agents.len(), MAX_AGENTS, ObjectKind::Agent)?;
         if self.index.agent_names.contains_key(&spec.name) || self.agents.contains_key(&id) {
             return Err(Rejection::Exists {
@@ -95,6 +97,8 @@ impl State {
         self.check_bundles(spec)?;
         self.check_image(spec)?;
         self.check_expose(spec)?;
+        spec.sync_obstacle()
+            .map_or(Ok(()), |why| Err(Rejection::Busy(why)))?;
         self.check_agent_quota(None, spec)?;
         self.mark_deployed(spec);
         self.put_agent(Agent {
@@ -111,6 +115,7 @@ impl State {
             rollout: None,
             restarted: 0,
             runs: None,
+            withdrawn: Box::default(),
         });
         Ok(Outcome::AgentDeployed(id))
     }
@@ -298,7 +303,7 @@ impl Index {
         if agent.spec.expose.is_some() {
             self.exposed.insert(agent.spec.name.clone(), agent.id);
         }
-        for host in agent.spec.hosts() {
+        for host in agent.granted_hosts() {
             self.hosts.insert(host.clone(), agent.id);
         }
         self.spec_bytes += agent.spec_bytes();
@@ -323,7 +328,7 @@ impl Index {
         if agent.spec.expose.is_some() {
             self.exposed.remove(&agent.spec.name);
         }
-        for host in agent.spec.hosts() {
+        for host in agent.granted_hosts() {
             self.hosts.remove(host);
         }
         self.spec_bytes -= agent.spec_bytes();

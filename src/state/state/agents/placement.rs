@@ -141,7 +141,7 @@ impl State {
             let can_resume = self.checkpoint(placement.replica).is_some()
                 && (spec.checkpoint.is_some() || !spec.keeps_files());
             let loses_little = (spec.may_overlap() || can_resume) && !self.is_unsaved(placement);
-            spec.priority < to.priority
+            self.granted_priority(spec) < self.granted_priority(to)
                 && (spec.preemptible || loses_little && !spec.at_most_once)
                 && self.may_interrupt(placement, self.preemption_time())
         };

@@ -27,9 +27,18 @@ impl State {
         if matches!(edit, AgentEdit::Restart) {
             self.not_covered(known)?;
         }
+        if matches!(
+            edit,
+            AgentEdit::Restart | AgentEdit::Resume | AgentEdit::RollbackWithData(_)
+        ) {
+            self.check_job_start(known)?;
+        }
         let runs = known.desired == Desired::Running;
         match edit {
-            AgentEdit::Update(spec) => self.update(known, spec.clone(), "the spec was updated")?,
+            AgentEdit::Update(spec) => {
+                self.update(known, spec.clone(), "the spec was updated")?;
+                self.restore_added_grants(known.id, &known.spec);
+            }
             AgentEdit::Scale(replicas) if *replicas == known.spec.replicas => {}
             AgentEdit::Scale(replicas) => {
                 let spec = scaled(&known.spec, *replicas);
@@ -63,8 +72,8 @@ impl State {
 
     /// Replaces the replicas together, and not in a rollout, whose failure would give the restored data to the newer code.
     fn roll_back_with_data(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
-        self.check_no_saved_volumes(known)?;
         let plan = self.plan_restore(known, past)?;
+        self.check_volumes_restorable(known, &plan)?;
         self.roll_back(known, past)?;
         self.set_restores(known.id, plan);
         self.change_agent(known.id, |agent| agent.rollout = None);
@@ -83,7 +92,7 @@ impl State {
     }
 
     fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
-        let spec = with_files_of(&known.spec, spec);
+        let spec = self.with_retention(Some(&known.spec), with_files_of(&known.spec, spec));
         if spec == known.spec {
             return Ok(());
         }
@@ -139,6 +148,8 @@ impl State {
             )));
         }
         self.check_at_most_once(known, spec)?;
+        spec.sync_obstacle()
+            .map_or(Ok(()), |why| Err(Rejection::Busy(why)))?;
         self.check_replica_count(spec)?;
         self.check_volume_change(known, spec)?;
         self.room_for_replicas(known.replicas.len(), spec.replicas)?;
@@ -241,12 +252,16 @@ impl State {
                 bundles.kept_files = current.kept_files().to_vec();
             }
         }
+        // It does not change `sync` either.
+        if spec.sync != current.sync {
+            Arc::make_mut(&mut spec).sync = current.sync;
+        }
         with_files_of(current, spec)
     }
 }
 
 fn with_files_of(current: &AgentSpec, mut spec: Arc<AgentSpec>) -> Arc<AgentSpec> {
-    if current.files.is_some() {
+    if current.files.is_some() || current.sync.is_some() {
         Arc::make_mut(&mut spec).inherit_files(current);
     }
     spec

@@ -9,7 +9,7 @@ use std::{ops::Bound, sync::Arc};
 
 use crate::{
     command::{Outcome, Precondition, Rejection},
-    model::{Agent, AgentSpec, ExposeAuth, GatewayPolicy, GatewaySettings, HostName, Name},
+    model::{Agent, AgentSpec, ExposeAuth, GatewayPolicy, GatewaySettings, HostName, Name, name_prefix},
     state::{Decision, State},
 };
 
@@ -71,6 +71,18 @@ impl State {
         let (what, secret) = secrets.find(|(_, secret)| self.secret(secret).is_none())?;
         Some(format!(
             "the {what} of agent `{name}` does not exist: run `quorate secret put {secret}`"
+        ))
+    }
+
+    /// Names a host of an agent that is not served because it was withdrawn from the agent's namespace.
+    #[doc(hidden)]
+    pub fn withdrawn_host_problem(&self, agent: &Agent) -> Option<String> {
+        let mut hosts = agent.spec.hosts().iter();
+        let host = hosts.find(|host| !agent.granted_hosts().any(|one| one == *host))?;
+        let namespace = name_prefix(&agent.spec.name);
+        Some(format!(
+            "the host {host} was withdrawn from namespace `{namespace}`: remove it from `expose.hosts`, or ask an admin to run \
+             `quorate namespace update {namespace} --host {host}`"
         ))
     }
 

@@ -7,8 +7,10 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::{
     model::{
-        Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, PlacementRole, ReplicaId, Revision, Scope,
+        Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, NamespaceGrant, PlacementRole, ReplicaId,
+        Revision, Scope,
         hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
+        name_prefix,
     },
     state::State,
 };
@@ -78,6 +80,8 @@ pub struct ResolvedCaller {
     pub(super) allowance: u64,
     /// The namespaces of an operator's token.
     pub(super) scope: Scope,
+    /// The grants that `spec` lacks because they were withdrawn.
+    pub(super) withdrawn: Box<[NamespaceGrant]>,
 }
 
 impl ResolvedCaller {
@@ -90,10 +94,13 @@ impl ResolvedCaller {
             (Address::Topic(topic), _) if topic.root() == CLUSTER_TOKEN => {
                 format!("topics below `{CLUSTER_TOKEN}` are reserved for the cluster: use another topic")
             }
-            (_, Some(spec)) if !spec.may_send(to) => format!(
-                "agent `{}` may not send to `{to}`: add the address to `allow.send` in its spec",
-                spec.name
-            ),
+            (_, Some(spec)) if !spec.may_send(to) => {
+                let remedy = to.owner().and_then(|name| self.lost_reach(name));
+                let remedy = remedy
+                    .as_deref()
+                    .unwrap_or("add the address to `allow.send` in its spec");
+                format!("agent `{}` may not send to `{to}`: {remedy}", spec.name)
+            }
             _ if self.scope.covers_address(to) => return Ok(()),
             (Address::Reply(_), _) => return Ok(()),
             (Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _), _) => {
@@ -106,6 +113,17 @@ impl ResolvedCaller {
             ),
         };
         Err(HubErrorKind::Forbidden.because(why))
+    }
+
+    /// The remedy for a name that the caller cannot reach because an admin has withdrawn its prefix.
+    #[doc(hidden)]
+    pub fn lost_reach(&self, name: &str) -> Option<String> {
+        let (own, other) = (name_prefix(&self.spec.as_ref()?.name), name_prefix(name));
+        self.withdrawn.contains(&NamespaceGrant::reach(name)).then(|| {
+            format!(
+                "its namespace no longer reaches `{other}`; an admin can allow that with `quorate namespace update {own} --reach {other}`"
+            )
+        })
     }
 
     /// The caller's name and [`Self::allowance`], if it is an agent.
@@ -163,7 +181,8 @@ impl State {
                 Ok(ResolvedCaller {
                     sender,
                     from: format_smolstr!("{}/{}", agent.spec.name, replica.ordinal),
-                    spec: Some(agent.spec.clone()),
+                    spec: Some(self.granted_spec(agent)),
+                    withdrawn: agent.withdrawn.clone(),
                     mailboxes: vec![MailboxId::Replica(replica), MailboxId::Agent(agent.id)],
                     // A process from before the agent became keyed would not understand messages to keys.
                     receives: self.shall_run(placement)
@@ -200,6 +219,7 @@ impl State {
                     key: None,
                     allowance: 0,
                     scope: known.namespaces.clone(),
+                    withdrawn: Box::default(),
                     holder: Holder::without_process(sender),
                 })
             }
@@ -225,6 +245,7 @@ impl State {
             key: None,
             allowance: 0,
             scope: Scope::default(),
+            withdrawn: Box::default(),
             holder: Holder::without_process(sender),
         })
     }

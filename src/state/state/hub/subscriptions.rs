@@ -11,12 +11,11 @@ use crate::{
         Agent, AgentId, Name, ObjectKind, ReplicaId,
         hub::{HubError, HubErrorKind, MAX_SUBSCRIPTIONS, MailboxId, MailboxPolicy, Topic, TopicPattern},
     },
-    state::{Decision, State, cluster::quota::room},
+    state::{
+        Decision, State,
+        cluster::quota::{MAX_INBOXES, MAX_SUBSCRIPTIONS_IN_ALL, Shared, room},
+    },
 };
-
-/// Above so many subscriptions in the cluster no call makes another one. Those of specs are bounded by what specs may take.
-const MAX_SUBSCRIPTIONS_IN_ALL: usize = 100_000;
-const MAX_INBOXES: usize = 10_000;
 
 type Patterns = Arc<[TopicPattern]>;
 
@@ -99,8 +98,12 @@ impl State {
             );
         };
         if let Some(topics) = add.iter().find(|topics| !spec.may_read(topics)) {
+            let remedy = who.lost_reach(topics.as_str());
+            let remedy = remedy
+                .as_deref()
+                .unwrap_or("add the pattern to `allow.read` in its spec");
             return Err(HubErrorKind::Forbidden.because(format!(
-                "agent `{}` may not subscribe to `{topics}`: add the pattern to `allow.read` in its spec",
+                "agent `{}` may not subscribe to `{topics}`: {remedy}",
                 spec.name
             )));
         }
@@ -119,6 +122,9 @@ impl State {
         let declared = spec.subscribe.len();
         let room = self.room_for_subscriptions(declared + before.len(), declared + chosen.len());
         room.map_err(|why| HubErrorKind::Quota.because(why))?;
+        let more = chosen.len().saturating_sub(before.len()) as u64;
+        self.check_share(&spec.name, Shared::Subscriptions, more)
+            .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
         self.set_subscriptions(
             id,
             spec.subscribe.as_slice().into(),
@@ -172,10 +178,26 @@ impl State {
         }
         let room = self.room_for_subscriptions(before.unwrap_or(0), chosen.len());
         room.map_err(Rejection::Quota)?;
+        let more = chosen.len().saturating_sub(before.unwrap_or(0)) as u64;
+        self.check_share(name, Shared::Inboxes, created.into())?;
+        self.check_share(name, Shared::Subscriptions, more)?;
         self.index.hub.inboxes += usize::from(created);
         self.set_subscriptions(&id, Arc::default(), chosen.into_iter().cloned().collect());
         self.change_mailbox(&id, |inbox, _| inbox.policy = policy);
         Ok(Outcome::InboxPut { created })
+    }
+
+    /// Removes the subscriptions of an inbox that `ends` selects.
+    pub(in crate::state) fn end_subscriptions(
+        &mut self,
+        id: &MailboxId,
+        ends: impl Fn(&TopicPattern) -> bool,
+    ) {
+        let before = self.mailbox(id).map(|one| one.chosen.clone()).unwrap_or_default();
+        let kept: Patterns = before.iter().filter(|topics| !ends(topics)).cloned().collect();
+        if kept.len() < before.len() {
+            self.set_subscriptions(id, Arc::default(), kept);
+        }
     }
 
     pub(super) fn delete_inbox(&mut self, name: &Name) -> Decision {
@@ -199,10 +221,11 @@ impl State {
     }
 
     /// Has an agent's mailboxes follow its spec. What it has subscribed to, and may not read any more, ends.
-    pub(in crate::state) fn follow_spec(&mut self, Agent { id, spec, .. }: &Agent) {
-        if self.mailboxes.is_empty() && spec.subscribe.is_empty() {
+    pub(in crate::state) fn follow_spec(&mut self, agent: &Agent) {
+        if self.mailboxes.is_empty() && agent.spec.subscribe.is_empty() {
             return;
         }
+        let (id, spec) = (&agent.id, self.granted_spec(agent));
         let policy = spec.mailbox.as_deref().copied().unwrap_or_default();
         let outdated = self
             .mailboxes_of(*id)

@@ -8,6 +8,7 @@
 
 use std::{borrow::Cow, fmt::Display, sync::Arc};
 
+use super::caller_tokens::is_caller;
 use crate::{
     command::{
         AgentCommand, AgentEdit, BundleCommand, CheckpointCommand, ClusterCommand, Command, ConfigCommand,
@@ -24,7 +25,7 @@ type Verdict = Result<(), Rejection>;
 
 fn cluster_wide() -> Verdict {
     Err(Rejection::Forbidden(
-        "this operation affects the whole cluster, and the token is limited to namespaces: use a token without `--namespace`"
+        "this operation affects the whole cluster, and the token is limited to namespaces: ask an admin, or use a token without `--namespace`"
             .into(),
     ))
 }
@@ -53,6 +54,13 @@ impl State {
         self.check_scope_exists(scope.namespaces())?;
         match command {
             Command::Cluster(ClusterCommand::NoteRequest { .. }) => Ok(()),
+            Command::Cluster(ClusterCommand::CreateToken(token)) if self.is_v4() && is_caller(token) => {
+                self.authorize_caller_token(scope, token)
+            }
+            Command::Cluster(ClusterCommand::RevokeToken(id)) if self.is_v4() => {
+                let is_own = self.token(*id).is_some_and(|one| self.shows_token(scope, one));
+                found(is_own, ObjectKind::Token, id)
+            }
             // The principal of a sign-in is the token that it creates.
             Command::Sso(SsoCommand::SignIn { token, .. }) if token.namespaces == *scope => Ok(()),
             Command::Config(of) => self.authorize_config(scope, of),
@@ -100,12 +108,21 @@ impl State {
     }
 
     /// The namespace in which a scope would create an object. The rejection does not depend on whether the name is taken.
-    fn namespace_for(&self, scope: &Scope, kind: &str, name: &Name) -> Result<&Arc<Namespace>, Rejection> {
+    pub(super) fn namespace_for(
+        &self,
+        scope: &Scope,
+        kind: &str,
+        name: &Name,
+    ) -> Result<&Arc<Namespace>, Rejection> {
         let namespace = self.namespace_of(name).filter(|_| scope.covers(name));
         namespace.ok_or_else(|| {
             let own = scope.namespaces().first().map_or("", |one| one.as_str());
+            let flag = match self.is_v4() && scope.namespaces().len() > 1 {
+                true => format!("choose one, as in `--namespace {own}`, or "),
+                false => String::new(),
+            };
             Rejection::Forbidden(format!(
-                "{kind} `{name}` is outside the token's namespaces ({scope}): use a name such as `{own}-{name}`"
+                "{kind} `{name}` is outside the token's namespaces ({scope}): {flag}use a name such as `{own}-{name}`"
             ))
         })
     }
@@ -190,7 +207,8 @@ impl State {
             AgentEdit::Restart | AgentEdit::Resume => return self.check_no_stop_covers(agent),
         };
         let namespace = self.namespace_for(scope, "agent", &agent.spec.name)?;
-        self.check_scoped_spec(scope, namespace, Some(&*agent.spec), spec)
+        // A withdrawn value counts as new, so the team learns that it has no effect.
+        self.check_scoped_spec(scope, namespace, Some(&*self.granted_spec(agent)), spec)
     }
 
     fn check_no_stop_covers(&self, agent: &Agent) -> Verdict {
@@ -224,6 +242,7 @@ impl State {
                 writer: None,
                 ..
             }
+            | CheckpointCommand::Restore { replica, .. }
             | CheckpointCommand::StageArchive { replica, .. }
             | CheckpointCommand::PutArchive { replica, .. } => {
                 found(is_own(replica.agent), ObjectKind::Agent, replica)

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `authorize` | a scoped token changes only the objects of its namespaces, and learns nothing about others |
 //! | `spec` | a spec from a scoped token names only what its namespace may use |
+//! | `grants` | a grant that an admin withdraws ends for the agents that use it |
+//! | `caller_tokens` | a scoped operator manages the caller tokens of its own agents |
 //! | `uploads` | a scoped token uses only the bundles whose bytes it has sent |
 //! | `usage`, `quota` | no request takes a namespace over its quota |
 //! | `tenants` | a container of a pool serves one namespace, or only agents outside all namespaces |
@@ -12,6 +14,8 @@
 //! processes that share a container.
 
 mod authorize;
+mod caller_tokens;
+pub(in crate::state) mod grants;
 mod quota;
 pub(in crate::state) mod reads;
 mod spec;
@@ -92,10 +96,14 @@ impl State {
         let namespace = Namespace {
             name: name.clone(),
             spec: spec.clone(),
-            created_at: known.map_or(self.now, |known| known.created_at),
+            created_at: known.as_ref().map_or(self.now, |known| known.created_at),
             version: self.revision,
         };
-        self.namespaces.insert(name.clone(), Arc::new(namespace));
+        let namespace = Arc::new(namespace);
+        self.namespaces.insert(name.clone(), namespace.clone());
+        if let Some(known) = known {
+            self.follow_settings(&known, Some(&*namespace));
+        }
         if created {
             let counted = self.count_holdings([name], &self.index.agent_names);
             self.index.namespaces.extend(counted);
@@ -105,7 +113,7 @@ impl State {
     }
 
     fn delete_namespace(&mut self, name: &NamespaceName, condition: &Precondition) -> Decision {
-        let known = self.namespaces.get(name).ok_or_else(|| missing(name))?;
+        let known = self.namespaces.get(name).cloned().ok_or_else(|| missing(name))?;
         condition.check(Some(known.version))?;
         if let Some(rule) = self
             .sso_rules
@@ -126,6 +134,7 @@ impl State {
                 token.name, token.id
             )));
         }
+        self.follow_settings(&known, None);
         self.namespaces.remove(name);
         self.index.namespaces.remove(name);
         self.release_containers(name);

@@ -9,7 +9,10 @@
 use std::sync::Arc;
 
 use crate::{
-    model::{AgentId, Container, ContainerId, NamespaceName, POOL_LABEL, Placement, Scope, split_image_key},
+    model::{
+        AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
+        Placement, Scope, split_image_key,
+    },
     state::State,
 };
 
@@ -22,6 +25,31 @@ impl State {
     pub(crate) fn admits_tenant(&self, container: ContainerId, namespace: Option<&NamespaceName>) -> bool {
         let tenant = self.tenants.get(&container);
         tenant.is_none_or(|tenant| tenant.as_ref() == namespace)
+    }
+
+    /// The first term of a namespace's selector that a container does not meet.
+    #[doc(hidden)]
+    pub fn excluding_term<'a>(&self, namespace: &'a Namespace, container: &Container) -> Option<&'a str> {
+        self.failing_term(namespace, container.reserved_image().is_some(), |key| {
+            container.fact(key)
+        })
+    }
+
+    /// The first term of a namespace's selector that fails for these facts.
+    ///
+    /// The container of an image has one tenant anyway, and has the labels of the image policy, which all namespaces share. So only
+    /// the terms about its machine apply to it.
+    pub(crate) fn failing_term<'a, T: AsRef<str>>(
+        &self,
+        namespace: &'a Namespace,
+        is_for_image: bool,
+        fact: impl Fn(&str) -> Option<T>,
+    ) -> Option<&'a str> {
+        let skips_labels = is_for_image && self.is_v4();
+        let applies = |key: &str| {
+            !skips_labels || key == MACHINE_KEY || key.starts_with("cap.") || HostInfo::decides(key)
+        };
+        namespace.spec.containers.failing_among(applies, fact)
     }
 
     /// Whether a container is closed to some namespace.

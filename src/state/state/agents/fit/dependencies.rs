@@ -24,7 +24,7 @@ impl State {
             .spec
             .depends_on
             .iter()
-            .find(|dependency| !self.is_met(agent, dependency))
+            .find(|dependency| !agent.has_lost_reach(&dependency.agent) && !self.is_met(agent, dependency))
     }
 
     /// Whether an agent waits for a job that is running, such as a long migration.

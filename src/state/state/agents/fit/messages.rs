@@ -24,6 +24,7 @@ impl fmt::Display for FilterFailure<'_> {
             Self::OtherDigest => f.write_str("has another build of the image"),
             Self::OtherService => f.write_str("was created for other `container` settings"),
             Self::Dependency { agent, until } => write!(f, "waiting for agent `{agent}` to {}", until.verb()),
+            Self::UserWithdrawn { user } => write!(f, "its namespace may no longer use the user `{user}`"),
             Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
             Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
@@ -81,6 +82,9 @@ impl FilterFailure<'_> {
                 "`quorate pool ls` shows the pool of its image"
             }
             Self::Dependency { .. } => "`quorate agent get` shows the state of that agent",
+            Self::UserWithdrawn { .. } => {
+                "change the agent's `user`, or ask an admin to allow it again with `quorate namespace update --user`"
+            }
             Self::Mismatch { term, .. } if is_found(term) => {
                 "add a container with that capability, or change the agent's `constraints`"
             }
@@ -123,7 +127,7 @@ impl FilterFailure<'_> {
             Self::OtherImage { image } => format!("{n} {is} not for image `{image}`"),
             Self::OtherDigest => format!("{n} {has} another build of the image"),
             Self::OtherService => format!("{n} {has} other `container` settings"),
-            Self::Dependency { .. } => self.to_string(),
+            Self::Dependency { .. } | Self::UserWithdrawn { .. } => self.to_string(),
             Self::Mismatch { term, .. } => format!("{n} {does} not match `{term}`"),
             Self::NoRoom { needs, free } => {
                 let apart = if needs.fits(*free) {

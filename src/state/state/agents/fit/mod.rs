@@ -141,6 +141,11 @@ pub enum FilterFailure<'a> {
     RunnerBefore04,
     /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
     AwaitsReboot,
+    /// An admin has withdrawn the agent's `user` from its namespace.
+    UserWithdrawn {
+        /// That user.
+        user: &'a str,
+    },
 }
 
 /// Runs the scheduling filters for one agent against one state.
@@ -158,6 +163,7 @@ pub struct FeasibilityChecker<'a> {
     replica: Option<ReplicaId>,
     service: Option<String>,
     awaited: Option<&'a Dependency>,
+    withdrawn_user: Option<&'a str>,
     /// The agent's replicas by engine, while the next one waits for a container on a further engine.
     crowded: Option<TopologyCounts<'a>>,
     namespace: Option<&'a Namespace>,
@@ -182,6 +188,7 @@ impl<'a> FeasibilityChecker<'a> {
             replica: None,
             service,
             awaited: state.unmet_dependency(agent),
+            withdrawn_user: spec.user.as_deref().filter(|user| agent.has_lost_user(user)),
             namespace: state.namespace_of(&spec.name).map(|one| &**one),
             crowded: state
                 .awaits_further_engine(agent)
@@ -246,7 +253,10 @@ impl<'a> FeasibilityChecker<'a> {
             return Err(FilterFailure::RunnerBefore03);
         }
         if !capabilities.is_0_4_or_later()
-            && (self.spec.keeps_files() || self.spec.at_most_once || self.needs_runner_0_4())
+            && (self.spec.keeps_files()
+                || self.spec.at_most_once
+                || self.spec.is_sync()
+                || self.needs_runner_0_4())
         {
             return Err(FilterFailure::RunnerBefore04);
         }
@@ -269,8 +279,9 @@ impl<'a> FeasibilityChecker<'a> {
     /// Neither filter of namespaces applies to a tied replica, which has no other container.
     fn namespace_selector(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
         let namespace = self.namespace.filter(|_| self.tie.is_none());
-        match namespace.map(|one| &one.spec.containers) {
-            Some(selector) if selector.failing(|key| container.fact(key)).is_some() => {
+        match namespace {
+            Some(namespace) if self.state.excluding_term(namespace, container).is_some() => {
+                let selector = &namespace.spec.containers;
                 Err(FilterFailure::OutsideNamespace { selector })
             }
             _ => Ok(()),
@@ -286,8 +297,11 @@ impl<'a> FeasibilityChecker<'a> {
         }
     }
 
-    /// The one filter whose result is the same for every container.
+    /// The filters whose result is the same for every container: the agent's user, and `depends_on`.
     pub(crate) fn dependencies(&self) -> Result<(), FilterFailure<'a>> {
+        if let Some(user) = self.withdrawn_user {
+            return Err(FilterFailure::UserWithdrawn { user });
+        }
         self.awaited.map_or(Ok(()), |Dependency { agent, until }| {
             Err(FilterFailure::Dependency { agent, until: *until })
         })

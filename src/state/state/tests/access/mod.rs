@@ -2,8 +2,10 @@
 
 mod audit;
 mod authority;
+mod caller_tokens;
 pub(super) mod fixture;
 mod namespaces;
 mod quotas;
+mod settings;
 mod spec_fields;
 mod sso;
