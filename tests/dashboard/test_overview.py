@@ -1,5 +1,6 @@
 """The overview, the topology and the search box."""
 
+import os
 import re
 
 from actions import ActionTest
@@ -50,6 +51,29 @@ class Overview(ActionTest):
         self.addCleanup(self.client.api, "DELETE", "containers/db-2")
         containers.get_by_role("link", name="2 registered").click()
         expect(page.locator("tbody td:first-child")).to_have_text(["db-1", "db-2"])
+
+    def test_the_runners_of_one_machine_count_once(self) -> None:
+        def capacities() -> list[dict[str, int]] | None:
+            runners = [self.container(name) for name in self.cluster.runners]
+            return [one["resources"] for one in runners] if all(one["assessment"] for one in runners) else None
+
+        memory = {one["memory_bytes"] for one in until("all runners are inspected", capacities)}
+        machine = self.container("runner-1")["assessment"]["memory_bytes"]
+        total = self.client.api("GET", "cluster/summary")["capacity"]
+        self.assertTrue(max(memory) <= total["memory_bytes"] <= machine, total)
+        if self.container("runner-1")["assessment"]["cpu_limit_millis"] is None:
+            cores = len(os.sched_getaffinity(0))
+            expect(self.open().get_by_role("region", name="Allocated")).to_contain_text(f"of {cores} core")
+
+    def test_a_quorum_without_a_margin_is_a_warning(self) -> None:
+        page = self.open()
+        margin = page.get_by_role("region", name="Managers").get_by_text("Quorum survives")
+        expect(margin).to_have_class("tone-ok")
+        status = self.client.api("GET", "cluster/status")
+        alone = status | {"managers": [one for one in status["managers"] if one["leader"]]}
+        page.route("**/api/v1/cluster/status*", lambda route: route.fulfill(json=alone))
+        expect(margin).to_have_text("Quorum survives no further failure")
+        expect(margin).to_have_class("tone-warn")
 
     def test_charts_can_be_read_with_the_keyboard(self) -> None:
         page = self.open()

@@ -274,3 +274,15 @@ class Settings(ActionTest):
         expect(operator.get_by_role("main")).to_contain_text("needs the admin role")
         self.visit(operator, "/tokens")
         expect(operator.get_by_role("main")).to_contain_text("needs the admin role")
+
+    def test_long_names_leave_the_other_columns_of_the_audit_in_view(self) -> None:
+        name, person = "w" * 63, "w" * 200 + "@example.org"
+        self.cluster.cli("config", "put", name, "--value", "1", token=self.cluster.create_token(name, "operator"))
+        records = self.client.api("GET", "audit", object=name)
+        records["items"][0]["identity"] = {"name": person}
+        page = self.open()
+        page.set_viewport_size({"width": 1280, "height": 800})
+        page.route("**/api/v1/audit*", lambda route: route.fulfill(json=records))
+        self.visit(page, "/audit")
+        expect(page.get_by_text(person)).to_have_attribute("title", person)
+        expect(page.get_by_role("columnheader", name="Revision")).to_be_in_viewport(ratio=1)

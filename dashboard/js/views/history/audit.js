@@ -23,7 +23,7 @@ import { exactFilter, filtersOf, nothingMatches } from "./filters.js";
  * @param {string | null} value
  */
 function filterLink(filter, value) {
-  return value ? h("a.name", { href: hrefWith({ [filter]: value, page: null }) }, value) : NONE;
+  return value ? h("a.name.short-name", { title: value, href: hrefWith({ [filter]: value, page: null }) }, value) : NONE;
 }
 
 /**
@@ -31,7 +31,7 @@ function filterLink(filter, value) {
  * @param {AuditRecord} record
  */
 function author({ identity, token_name: token, container_name: container }) {
-  return [identity && h("div", identity.name), filterLink("token", token ?? container)];
+  return [identity && h("div.short-name", { title: identity.name }, identity.name), filterLink("token", token ?? container)];
 }
 
 /** @type {import("../../ui/table.js").Column<AuditRecord>[]} */

@@ -19,7 +19,7 @@ export function quorumFigure(status) {
   if (!status) return h("section.stat.figure", label);
   const { voters, healthy, needed, holds } = quorumOf(status);
   const spare = healthy - needed;
-  const tone = holds ? (healthy < voters ? "warn" : "ok") : "bad";
+  const tone = holds ? (healthy < voters || !spare ? "warn" : "ok") : "bad";
   const margin = spare ? `Quorum survives ${plural(spare, "failure")}` : "Quorum survives no further failure";
   const segments = status.managers.map((manager) => h("span", { class: `spacer tone-${manager.healthy ? "ok" : "bad"}` }));
   return h(

@@ -35,7 +35,7 @@ pub struct ClusterSummary {
     pub engines: StateCounts,
     /// Pools by state.
     pub pools: StateCounts,
-    /// The total capacity of the ready and suspect containers.
+    /// The total capacity of the ready and suspect containers. The cores and memory of a machine count once.
     pub capacity: Resources,
     /// The resources requested by the replicas in those containers.
     pub allocated: Resources,

@@ -5,6 +5,7 @@
 //! responses only for the objects on the requested page.
 
 mod attention;
+mod capacity;
 mod digests;
 pub(in crate::api) mod filters;
 mod groups;
