@@ -1,7 +1,7 @@
 //! The command line's errors, each with a message, a suggested next step and an exit code.
 
 use crate::{
-    client::ClientError,
+    client::{ClientError, types::mark_admin_advice},
     model::text::{escaped, escaped_lines},
 };
 
@@ -99,6 +99,12 @@ impl CliError {
             next: next.map(|next| escaped(&next).into_owned()).or(self.next),
             ..self
         }
+    }
+
+    /// The advice with a note for a token of a namespace, if it needs one.
+    pub(crate) fn scoped_advice(&self) -> Option<String> {
+        let mut next = self.next.clone()?;
+        mark_admin_advice(&mut next).then_some(next)
     }
 
     /// Says which command lists what there is, where an object was not found.
@@ -224,6 +230,15 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_advice_that_needs_an_admin_differs_for_a_scoped_token() {
+        let advice = |status, code| CliError::local("x", refused(status, code).1.unwrap()).scoped_advice();
+        for (status, code) in [(500, "internal"), (503, "no_quorum"), (502, "engine_unreachable")] {
+            assert!(advice(status, code).unwrap().ends_with("ask an admin)"), "{code}");
+        }
+        assert_eq!(advice(401, "unauthenticated"), None);
+    }
 
     #[test]
     fn exit_codes_are_as_documented() {

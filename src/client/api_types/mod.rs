@@ -16,11 +16,14 @@ mod hub;
 mod keys;
 mod liveness;
 mod migrations;
+mod saves;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use access::audit::*;
+#[doc(hidden)]
+pub use access::hints::mark_admin_advice;
 pub use access::namespace::*;
 pub use access::sign_in::*;
 pub use access::sso::*;
@@ -52,6 +55,8 @@ pub use hub::*;
 pub use keys::*;
 pub use liveness::*;
 pub use migrations::*;
+#[doc(hidden)]
+pub use saves::*;
 
 pub use crate::model::{BlobCounts, unknown_field};
 use crate::model::{Name, Revision};

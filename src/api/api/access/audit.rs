@@ -275,6 +275,16 @@ impl AuditedRequest {
         }
     }
 
+    /// Whether the request has a token that is limited to namespaces.
+    pub fn is_scoped(&self, app: &App) -> bool {
+        self.by(app).is_some_and(|(id, _)| {
+            let state = app.consensus().objects();
+            state
+                .token(id)
+                .is_some_and(|token| !token.namespaces.is_cluster())
+        })
+    }
+
     /// Who asked, if the token is one of this cluster. Some refusals come before anybody has looked at it.
     fn by(&self, app: &App) -> Option<(TokenId, Principal)> {
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, self.token.clone()?)]);

@@ -5,7 +5,7 @@
 use std::slice;
 
 use crate::{
-    api_types::{AgentView, ReplicaView},
+    api_types::{AgentView, ReplicaView, mark_admin_advice},
     model::{Agent, AgentKind, AgentState, ContainerState, Desired, text::without_output},
     plan::{Wait, Waits},
     state::State,
@@ -32,10 +32,12 @@ impl<'a> Reasons<'a> {
             return;
         };
         let remedy = self.tell_waiting(agent, &mut view.replicas);
-        let Some(telling) = ReplicaView::telling(&view.replicas) else {
-            return;
-        };
-        view.reason = self.with_next_step(agent, telling, remedy);
+        if let Some(telling) = ReplicaView::telling(&view.replicas) {
+            view.reason = self.with_next_step(agent, telling, remedy);
+        }
+        for replica in &mut view.replicas {
+            self.mark_for_team(agent, &mut replica.reason);
+        }
     }
 
     /// Returns the reason of an agent, given only the replica that most needs attention.
@@ -47,6 +49,14 @@ impl<'a> Reasons<'a> {
     /// Gives a waiting replica its current reason.
     pub(in crate::api) fn complete_replica(&mut self, agent: &'a Agent, replica: &mut ReplicaView) {
         self.tell_waiting(agent, slice::from_mut(replica));
+        self.mark_for_team(agent, &mut replica.reason);
+    }
+
+    /// The reasons of an agent in a namespace are read by its team, which cannot follow all advice.
+    fn mark_for_team(&self, agent: &Agent, reason: &mut String) {
+        if !reason.is_empty() && self.state.namespace_of(&agent.spec.name).is_some() {
+            mark_admin_advice(reason);
+        }
     }
 
     fn with_next_step(&self, agent: &Agent, telling: &ReplicaView, remedy: Option<&str>) -> String {
@@ -65,6 +75,7 @@ impl<'a> Reasons<'a> {
         if let Some(next) = next {
             reason += &format!("; {next}");
         }
+        self.mark_for_team(agent, &mut reason);
         reason
     }
 

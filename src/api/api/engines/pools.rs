@@ -16,7 +16,7 @@ use crate::{
         released::Release,
         request::resource::{self, Named, Resource},
     },
-    api_types::{Changed, Created, HIDDEN, List, PoolState, PoolView},
+    api_types::{Changed, Created, HIDDEN, List, PoolState, PoolView, mark_admin_advice},
     command::{Command, Outcome, PoolCommand},
     http::{Problem, body},
     model::{HostInfo, Name, ObjectKind, Pool, PoolId, PoolSpec, Revision, Scope},
@@ -69,6 +69,7 @@ impl Resource for Pool {
         if view.state != PoolState::Failing {
             view.reason.clear();
         }
+        mark_admin_advice(&mut view.reason);
         let spec = Arc::make_mut(&mut view.spec);
         spec.registry_secret = None;
         spec.volumes.clear();

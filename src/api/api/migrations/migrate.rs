@@ -18,7 +18,7 @@ use crate::{
             resource::{self, Named, Resource},
         },
     },
-    api_types::{Changed, List, MigrateRequest, MigrationView, StartMigrationResponse},
+    api_types::{Changed, List, MigrateRequest, MigrationView, StartMigrationResponse, mark_admin_advice},
     command::{Command, MigrationCommand, Move, Outcome, Precondition},
     http::{Code, Problem, precondition},
     model::{
@@ -75,6 +75,10 @@ impl Resource for Migration {
 
     fn view(&self, state: &state::State) -> MigrationView {
         MigrationView::new(self, state)
+    }
+
+    fn reduce(view: &mut MigrationView, _: &state::State, _: &Scope) {
+        mark_admin_advice(&mut view.reason);
     }
 
     fn veil(view: &mut MigrationView) {

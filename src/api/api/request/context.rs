@@ -116,7 +116,7 @@ impl App {
 
 fn cluster_wide(caller: &Caller) -> Problem {
     let detail = format!(
-        "token `{}` is limited to namespaces ({}), and this request is about the whole cluster: use a token without `--namespace`",
+        "token `{}` is limited to namespaces ({}), and this request is about the whole cluster: ask an admin, or use a token without `--namespace`",
         caller.name, caller.scope
     );
     Problem::new(Code::Forbidden, detail)

@@ -5,6 +5,7 @@ pub(super) mod cached;
 pub(super) mod context;
 pub(super) mod freshness;
 pub(super) mod headers;
+mod hints;
 pub(super) mod metrics;
 pub(super) mod names;
 pub(super) mod quotas;

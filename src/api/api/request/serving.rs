@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::{metrics::RequestMetrics, quotas::Visitor};
+use super::{hints, metrics::RequestMetrics, quotas::Visitor};
 use crate::{
     api::{
         App, Deps, GatewayStatus,
@@ -159,6 +159,9 @@ impl Serve for Api {
         };
         if response.extensions().get::<Relayed>().is_none() {
             self.refusals.note(&self.app, &asked, response.status());
+            if hints::is_problem(&response) && asked.is_scoped(&self.app) {
+                response = Box::pin(hints::for_scoped_token(response)).await;
+            }
         }
         if let Some(nobody) = nobody {
             match response.extensions().get::<semantics::StaticFile>() {

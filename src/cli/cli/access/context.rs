@@ -189,7 +189,7 @@ pub(in crate::cli) async fn run(
             contexts.write(&path)?;
             output.print_result(
                 &format!(
-                    "context `{name}` was deleted; its token stays valid until you run `quorate token revoke`"
+                    "context `{name}` was deleted; its token stays valid until an admin runs `quorate token revoke`"
                 ),
                 &json!({ "name": name }),
             )

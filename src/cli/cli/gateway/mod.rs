@@ -22,8 +22,7 @@ use crate::{
     },
 };
 
-const TURN_ON: &str =
-    "run `quorate cluster settings gateway.listen=0.0.0.0:7404`, or set that key in their configuration";
+const TURN_ON: &str = "an admin can run `quorate cluster settings gateway.listen=0.0.0.0:7404`, or set that key in their configuration";
 
 /// The subcommands of `quorate gateway`.
 #[derive(Debug, Subcommand)]
@@ -232,7 +231,7 @@ pub(super) async fn exposure(client: &Client, spec: &AgentSpec, wait: Duration) 
     let agent = certificates::await_pending(client, found.ok()?, wait).await;
     let of_certificates = agent.certificates.iter().filter_map(|one| match one.state {
         CertificateState::Pending => Some(format!(
-            "the certificate of {} is pending, so clients reject that host for now; see `quorate gateway certificates`",
+            "the certificate of {} is pending, so clients reject that host for now; an admin can follow it with `quorate gateway certificates`",
             one.host
         )),
         _ => one.problem.clone(),

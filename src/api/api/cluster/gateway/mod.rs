@@ -30,7 +30,7 @@ use crate::{
             resource::named,
         },
     },
-    api_types::{Changed, ExposedAgent, GatewayCalls, GatewayListener, GatewayView, List},
+    api_types::{Changed, ExposedAgent, GatewayCalls, GatewayListener, GatewayView, List, mark_admin_advice},
     command::{ClusterCommand, Command},
     gateway::{Counts, Listening, MINUTES, Traffic},
     http::{Code, Problem, params::Paging, precondition},
@@ -225,7 +225,8 @@ impl Survey {
             "no manager has a gateway: set `gateway.listen`, or see `quorate gateway status` if it is set";
         let problem = |address| {
             state
-                .exposure_problem(&agent.spec)
+                .withdrawn_host_problem(agent)
+                .or_else(|| state.exposure_problem(&agent.spec))
                 .or_else(|| self.host_problem(state, agent, address))
         };
         let hosts = address
@@ -234,7 +235,7 @@ impl Survey {
         let url_of = |host: &HostName| Some(address?.origin_of(host.as_str()) + expose.protocol.entry_path());
         let certified = hosts.certified.into_iter();
         let minutes = (first..first + MINUTES).filter(|_| self.request.by_minute);
-        ExposedAgent {
+        let mut view = ExposedAgent {
             name: name.clone(),
             protocol: expose.protocol,
             auth: expose.auth,
@@ -249,7 +250,17 @@ impl Survey {
             problem: address.map_or_else(|| Some(off.into()), problem),
             calls: self.calls(agent.id, first, MINUTES),
             minutes: minutes.map(|minute| self.calls(agent.id, minute, 1)).collect(),
+        };
+        if state.namespace_of(name).is_some() {
+            let of_certificates = view
+                .certificates
+                .iter_mut()
+                .filter_map(|one| one.problem.as_mut());
+            for problem in of_certificates.chain(view.problem.as_mut()) {
+                mark_admin_advice(problem);
+            }
         }
+        view
     }
 }
 
@@ -271,7 +282,7 @@ impl<'a> Hosts<'a> {
                 && state.agent_below(host, address.domain.as_deref()).is_none()
                 && host != address.host()
         };
-        let custom = agent.spec.hosts().iter().filter(|host| is_served(host.as_str()));
+        let custom = agent.granted_hosts().filter(|host| is_served(host.as_str()));
         let custom: Vec<_> = custom.cloned().collect();
         let mut has_own = address.domain.is_some();
         let mut certified = Vec::new();

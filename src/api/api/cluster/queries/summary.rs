@@ -7,6 +7,7 @@ use axum::{
 
 use super::{
     attention::{attention, attention_in},
+    capacity,
     digests::Digests,
     filters::number,
     ranking::Tally,
@@ -18,7 +19,7 @@ use crate::{
         openapi::parameters::{Fresh, InNamespace},
         request::resource::Resource,
     },
-    api_types::{Attention, ClusterSummary, HubStats, InProgress, PoolView},
+    api_types::{Attention, ClusterSummary, HubStats, InProgress, PoolView, mark_admin_advice},
     http::Problem,
     model::{Container, ContainerState, Resources, Scope},
     security::Action,
@@ -52,13 +53,18 @@ pub(super) async fn summary(State(app): State<App>, request: Request) -> Result<
     let output = Output::for_caller(&call);
     let view = app.view(&params).await?;
     let quota = app.blobs().quota();
-    let scope = view.scope.clone();
+    let (scope, is_scoped) = (view.scope.clone(), !call.caller.scope.is_cluster());
     let report = app.monitor().latest();
     let response = app.scanner().respond(view, move |state, digests| {
-        let attention = match scope.is_cluster() {
+        let mut attention = match scope.is_cluster() {
             true => attention(state, digests, &report.problems, output, per_problem, quota),
             false => attention_in(state, &scope, digests, &report.problems, output, per_problem),
         };
+        if is_scoped {
+            for item in &mut attention.items {
+                mark_admin_advice(&mut item.reason);
+            }
+        }
         summarize(state, &scope, digests, attention)
     });
     response.await
@@ -116,26 +122,15 @@ fn has_session(container: &Container) -> bool {
 
 /// The capacity of the containers that have a session, and the part of it that is allocated.
 fn resources(state: &state::State, scope: &Scope) -> (Resources, Resources) {
-    let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
-    let mut counted = std::collections::BTreeSet::new();
-    for container in Container::all_in(state, scope, None) {
-        if has_session(container) {
-            let mut own = container.capacity();
-            if state
-                .memory_group(container.id)
-                .is_some_and(|group| !counted.insert(group))
-            {
-                own.memory_bytes = 0;
-            }
-            capacity = capacity.plus(own);
-            let used = state.placed(container.id).map(|placed| placed.used);
-            allocated = allocated.plus(used.unwrap_or_default());
-        }
-    }
-    match scope.is_cluster() {
-        true => (capacity, allocated),
-        false => (capacity, allocated_in(state, scope)),
-    }
+    let all = Container::all_in(state, scope, None).map(|one| &**one);
+    let containers: Vec<&Container> = all.filter(|one| has_session(one)).collect();
+    let allocated = if scope.is_cluster() {
+        let placed = containers.iter().filter_map(|one| state.placed(one.id));
+        placed.fold(Resources::default(), |sum, placed| sum.plus(placed.used))
+    } else {
+        allocated_in(state, scope)
+    };
+    (capacity::total(state, containers.into_iter()), allocated)
 }
 
 fn in_progress<T>(mut objects: impl Iterator<Item = T>, name: impl Fn(T) -> String) -> InProgress {

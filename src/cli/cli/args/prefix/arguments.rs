@@ -5,7 +5,6 @@
 use crate::{
     cli::{
         CliCommand, CliError,
-        access::token::TokenCommand,
         agents::{AgentCommand, checkpoint::CheckpointCommand, emergency::EmergencyCommand},
         configs::{config::ConfigCommand, secret::SecretCommand},
         gateway::GatewayCommand,
@@ -36,20 +35,25 @@ impl Prefix {
         let Some(namespace) = self.namespace() else {
             return Ok(client);
         };
-        if let CliCommand::Token(TokenCommand::Create { namespaces, .. }) = &*command
-            && namespaces.is_empty()
-        {
-            eprintln!("note: the default namespace, {namespace}, does not apply to new tokens");
+        if let CliCommand::Token(verb) = command {
+            verb.enter(self, &client).await?;
         }
         match self.add_to_command(command)? {
             Extent::Cluster => return Ok(client),
             Extent::Namespace => self.check_ids(command, &client).await?,
             Extent::AllNamespaces(what) => {
                 // The managers confine a token that has only this namespace.
-                if client.identity().await?.namespaces != [namespace.clone()] {
+                let scope = client.identity().await?.namespaces;
+                if scope != [namespace.clone()] {
+                    let next = match scope.is_empty() {
+                        true => "pass --no-namespace to run it for the whole cluster",
+                        false => {
+                            "pass --no-namespace to run it for all of the token's namespaces; for the whole cluster, ask an admin"
+                        }
+                    };
                     return Err(CliError::usage(
                         format!("{what} is not limited to namespace {namespace}"),
-                        "pass --no-namespace to run it for the whole cluster",
+                        next,
                     ));
                 }
             }
@@ -231,6 +235,8 @@ pub(super) fn agents_of(verb: &mut AgentCommand) -> &mut [String] {
         AgentCommand::Exec { exec, .. } => std::slice::from_mut(&mut exec.name),
         AgentCommand::PortForward(forward) => std::slice::from_mut(&mut forward.name),
         AgentCommand::Migrate(migrate) => std::slice::from_mut(&mut migrate.name),
+        AgentCommand::Restore(restore) => std::slice::from_mut(&mut restore.name),
+        AgentCommand::Files(files) => std::slice::from_mut(&mut files.name),
         AgentCommand::Checkpoint(
             CheckpointCommand::Ls { name, .. }
             | CheckpointCommand::Get { name, .. }

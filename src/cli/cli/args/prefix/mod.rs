@@ -18,7 +18,7 @@ use crate::{
     client::Client,
     model::{Name, NamespaceName},
     prefix::Prefix,
-    terminal::error::{NOT_FOUND, UNAUTHORIZED},
+    terminal::error::{NOT_FOUND, UNAUTHORIZED, UNAVAILABLE},
 };
 
 const VARIABLE: &str = "QUORATE_NAMESPACE";
@@ -81,6 +81,7 @@ pub(in crate::cli) fn uncovered(namespace: &NamespaceName, scope: &[NamespaceNam
 }
 
 /// Replaces the error of a command whose namespace the token does not cover, because the managers know only the prefixed names.
+/// Also marks advice that the token cannot follow.
 pub(in crate::cli) async fn explain(failure: CliError, client: &Client) -> CliError {
     if matches!(failure.exit_code(), NOT_FOUND | UNAUTHORIZED)
         && let Some(namespace) = client.listed_namespace()
@@ -89,5 +90,16 @@ pub(in crate::cli) async fn explain(failure: CliError, client: &Client) -> CliEr
     {
         return error.unauthorized();
     }
-    failure
+    let Some(advice) = failure.scoped_advice() else {
+        return failure;
+    };
+    let is_scoped = match failure.exit_code() {
+        // The managers could not answer this question either.
+        UNAVAILABLE => client.listed_namespace().is_some(),
+        _ => client
+            .identity()
+            .await
+            .is_ok_and(|own| !own.namespaces.is_empty()),
+    };
+    failure.advised(is_scoped.then_some(advice))
 }
