@@ -54,6 +54,10 @@ class Rule(unittest.TestCase):
         self.assertEqual(STAGING.spec(spec), expected)
         self.assertEqual(json.dumps(spec), before)
 
+    def test_every_spec_tells_the_runner_its_prefix(self) -> None:
+        self.assertEqual(STAGING.spec({"name": "web"})["env"], {"QUORATE_INPUT_PREFIX": "staging-"})
+        self.assertEqual(Prefix().spec({"name": "web"}), {"name": "web"})
+
     def test_a_readdressed_message_keeps_its_id_and_payload(self) -> None:
         message = Outgoing('web@"x"', {"to": "web"})
         changed = json.loads(message._addressed(STAGING.address).json)

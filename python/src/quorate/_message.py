@@ -196,13 +196,19 @@ class Message:
     """The receiving key's state as JSON."""
     timer: Firing | None = None
     """The firing, if `kind` is `timer`."""
+    short_to: str = ""
+    """`to` without the prefix of the agent's namespace, so it is the same in every namespace."""
+    short_sender: str = ""
+    """`sender` without the prefix of the agent's namespace."""
 
     @classmethod
     def of(cls, view: Mapping[str, Any]) -> Message:
         """From the JSON of the hub."""
         timer = view.get("timer")
         firing = timer and Firing(timer["name"], time_of(timer["due"]), timer["missed"])
-        return from_json(cls, {"headers": {}, **view, "sender": view["from"], "payload": payload_of(view), "timer": firing})
+        short = {"short_to": view.get("short_to", view.get("to")), "short_sender": view.get("short_from", view["from"])}
+        own = {"sender": view["from"], "payload": payload_of(view), "timer": firing, **short}
+        return from_json(cls, {"headers": {}, **view, **own})
 
     @property
     def topic(self) -> str | None:

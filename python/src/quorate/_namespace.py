@@ -10,7 +10,7 @@ from typing import Any
 NAMESPACE = re.compile("[a-z0-9]([a-z0-9_]{0,30}[a-z0-9])?")
 # The last of the 13 digits has only four bits.
 AGENT_ID = re.compile("a-[a-z2-7]{12}[acegikmoqsuwy246]")
-# Tells the runner to provide the files of secrets and configs also under their names without this prefix.
+# Tells the runner the prefix, so that the program can use its names without it: for files, and in the local API.
 INPUT_PREFIX = "QUORATE_INPUT_PREFIX"
 # The fields of a spec that name an object. `*` stands for each entry of a list or a map.
 NAMES = (
@@ -84,8 +84,10 @@ class Prefix:
             ]
         inputs = [one for field in ("secrets", "configs") for one in whole.get(field) or () if isinstance(one, Mapping)]
         start = f"{self.namespace}-"
-        if self.namespace and any(not one.get("env") and str(one.get("name")).startswith(start) for one in inputs):
-            whole["env"] = {**(whole.get("env") or {}), INPUT_PREFIX: start}
+        if self.namespace:
+            whole["env"] = {INPUT_PREFIX: start, **(whole.get("env") or {})}
+            if any(not one.get("env") and str(one.get("name")).startswith(start) for one in inputs):
+                whole["env"][INPUT_PREFIX] = start
         return whole
 
 

@@ -20,7 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 from types import FrameType
@@ -105,7 +105,10 @@ class Worker:
         self._signals_before: dict[int, Any] = {}
 
     def on(self, topics: str) -> Callable[[H], H]:
-        """Decorates the handler of some topics, such as `market.*`, and subscribes to them. The first one that fits counts."""
+        """Decorates the handler of some topics, such as `market.*`, and subscribes to them. The first one that fits counts.
+
+        In a namespace, the topics may be written with or without its prefix. The handler gets `message.topic` in the same form.
+        """
 
         def register(handler: H) -> H:
             self._by_topic.append((topics, handler))
@@ -267,7 +270,8 @@ class Worker:
                 self._invoke(function)
         self._ledger.advance(self.state)
         if self._by_topic:
-            known = self._api.subscriptions()
+            listed = self._runner.call(Call("GET", HUB + "subscriptions")).json()
+            known = listed["topics"] + listed.get("short_topics", [])
             if new := [topics for topics, _ in self._by_topic if not any(covers(one, topics) for one in known)]:
                 self._api.subscribe(*new)
 
@@ -376,7 +380,7 @@ class Worker:
             return
         what = f"attempt {message.attempt} of message {message.number} from {message.sender} has failed"
         with trace(message.traceparent), self._transaction(what), handler_span(message):
-            result = self._invoke(self._handler(message), message)
+            result = self._invoke(*self._handler(message))
             reply = payload_field(result if message.kind == "request" else None)
         self._ledger.remember(message, reply)
 
@@ -385,15 +389,22 @@ class Worker:
             return self._key_host.kind if self._key_host else None
         return None if self._function(message) else self._replica_class
 
-    def _function(self, message: Message) -> Handler | None:
-        fitting = (handler for topics, handler in self._by_topic if message.topic and covers(topics, message.topic))
-        return next(fitting, None) or self._by_kind.get(message.kind) or self._by_kind.get("message")
+    def _function(self, message: Message) -> tuple[Handler, Message] | None:
+        """The handler of a message, and the message with its topic in the form that the handler's pattern has."""
+        is_shortened = message.topic and message.short_to not in ("", message.to)
+        forms = [replace(message, to=message.short_to), message] if is_shortened else [message]
+        for topics, handler in self._by_topic:
+            for form in forms:
+                if form.topic and covers(topics, form.topic):
+                    return handler, form
+        general = self._by_kind.get(message.kind) or self._by_kind.get("message")
+        return (general, message) if general else None
 
-    def _handler(self, message: Message) -> Handler:
-        handler = self._function(message)
-        if handler is None:
+    def _handler(self, message: Message) -> tuple[Handler, Message]:
+        found = self._function(message)
+        if found is None:
             raise Reject(f"the agent has no handler for a {message.kind} to `{message.to}`")
-        return handler
+        return found
 
     @contextmanager
     def _transaction(self, what: str) -> Iterator[None]:

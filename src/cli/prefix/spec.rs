@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Prefix, Rule};
 use crate::{model::ContainerSpec, terminal::error::CliError};
 
-/// Tells the runner to provide the files of secrets and configs also under their names without this prefix.
+/// Tells the runner the prefix, so that the program can use its names without it: for files, and in the local API.
 const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
 
 /// The fields that name an object. `*` stands for each entry of a list or a map.
@@ -31,6 +31,13 @@ const OF_SPEC: [(&str, Rule); 12] = [
 const OF_CONTAINER: [&str; 3] = ["project", "secrets.*", "networks.*"];
 
 impl Prefix {
+    /// Records the prefix in the defaults of a whole spec. An update of some fields does not, because that would restart the agent.
+    pub fn record_in(&self, defaults: &mut Value) {
+        if let Some(namespace) = &self.0 {
+            defaults["env"][INPUT_PREFIX] = format!("{namespace}-").into();
+        }
+    }
+
     /// Rewrites the normalized merge patches of a spec.
     pub fn add_to_patches(&self, patches: &mut Vec<Value>) {
         for patch in patches.iter_mut() {

@@ -294,6 +294,7 @@ impl Assembly<'_> {
 
     fn defaults(&self, main: &Command) -> Value {
         let mut defaults = json!({"env": {}, "labels": {}});
+        self.overrides.options.prefix.record_in(&mut defaults);
         if let Some(source) = self.overrides.source {
             defaults["labels"][SOURCE_LABEL] = source.into();
         }

@@ -69,7 +69,9 @@ impl Fields {
     pub fn named(&self, name: Option<Name>) -> Result<AgentSpec, CliError> {
         self.warn();
         let name = name.map(|name| self.prefix.full_name(&name)).transpose()?;
-        self.spec(name.map_or_else(|| json!({}), |name| json!({"name": name})))
+        let mut defaults = name.map_or_else(|| json!({}), |name| json!({"name": name}));
+        self.prefix.record_in(&mut defaults);
+        self.spec(defaults)
     }
 
     pub(crate) fn warn(&self) {

@@ -21,8 +21,8 @@ use crate::{
 const CONFIGS: &str = "configs";
 const SECRETS: &str = "secrets";
 
-/// The variable of a spec that holds the prefix which its namespace has added to the names of its inputs.
-const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
+/// The variable of a spec that holds the prefix which its namespace has added to the names in it.
+pub(in crate::runner) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
 
 /// The values of what a spec names, as far as they exist.
 pub(in crate::runner) type Inputs = BTreeMap<InputKey, InputValue>;

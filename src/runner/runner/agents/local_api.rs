@@ -38,7 +38,7 @@ use crate::{
     model::{Blob, InputKey, LocalApi, Revision},
     runner::{
         checkpoints::checkpoint::CheckpointFile,
-        hub::{self, AgentHub},
+        hub::{self, AgentHub, names::Names},
         isolation::account::Account,
         liveness::lease::Lease,
         process::program::AgentIdentity,
@@ -148,9 +148,10 @@ impl AgentApi {
 
     async fn route(&self, request: Request) -> Result<Response, Problem> {
         let (head, body) = request.into_parts();
-        let request = Request::from_parts(head, ());
+        let mut request = Request::from_parts(head, ());
         self.admit(&request).await?;
         if request.uri().path().starts_with(proxy::PATH) {
+            Names::of(&self.orders).resolve_callee(&mut request)?;
             return self.endpoint.call(&self.hub, request, body).await;
         }
         let uri = request.uri();
@@ -310,6 +311,7 @@ impl AgentApi {
     /// The value of a config or secret; with `after`, once there is a later version than that.
     async fn input(&self, key: InputKey, request: &Request<()>) -> Result<Response, Problem> {
         let after: Option<Revision> = Params::of(request.uri(), &["after"])?.parse("after", "a version")?;
+        let key = Names::of(&self.orders).input(key);
         let mut orders = self.orders.clone();
         let is_news = |order: &DesiredPlacement| {
             order

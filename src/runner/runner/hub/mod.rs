@@ -7,6 +7,7 @@
 
 mod credit;
 pub(super) mod link;
+pub(super) mod names;
 mod stream;
 
 use std::{sync::Arc, time::Duration};
@@ -16,12 +17,16 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use self::credit::{Settlement, Unsettled};
+use self::{
+    credit::{Settlement, Unsettled},
+    names::Names,
+};
 use super::{
     agents::{
         activity::ActivityMeter, context::RunnerServices, health::AgentReports, placement::DesiredPlacement,
     },
     liveness::lease::Lease,
+    sync::Gate,
 };
 use crate::{
     backoff::Backoff,
@@ -79,6 +84,7 @@ pub(super) struct AgentHub {
     unsettled: Unsettled,
     bodies: Arc<Quota>,
     foreign_tokens: Mutex<TokenBucket>,
+    gate: Gate,
 }
 
 impl AgentHub {
@@ -90,6 +96,7 @@ impl AgentHub {
         signs: watch::Sender<AgentReports>,
         activity: ActivityMeter,
         lease: Option<Lease>,
+        gate: Gate,
     ) -> Arc<Self> {
         Arc::new(Self {
             facilities,
@@ -103,6 +110,7 @@ impl AgentHub {
             unsettled: Unsettled::default(),
             bodies: Quota::new(BODY_BYTES),
             foreign_tokens: Mutex::new(TokenBucket::full(FOREIGN_TOKENS)),
+            gate,
         })
     }
 
@@ -165,7 +173,8 @@ impl AgentHub {
             ("POST", "unsubscribe") => HubVerb::Unsubscribe,
             ("GET", "subscriptions") => {
                 let (add, remove) = Default::default();
-                return HubVerb::Subscribe.response(self.call(HubCall::Subscribe { add, remove }).await?);
+                let answer = self.call(HubCall::Subscribe { add, remove }).await?;
+                return Names::of(orders).response(HubVerb::Subscribe, answer);
             }
             ("GET", "stream") => return self.stream(&Params::of(uri, &["max"])?, orders.clone()).await,
             _ => {
@@ -194,7 +203,7 @@ impl AgentHub {
             call.check()?;
             Ok(call)
         };
-        let call = if is_small {
+        let mut call = if is_small {
             parse(headers)?
         } else {
             // The runtime's few threads also send the heartbeats.
@@ -202,6 +211,7 @@ impl AgentHub {
             let parsed = run_blocking(move || parse(&headers)).await;
             parsed.map_err(|_| Problem::new(Code::Stopping, "the runner is stopping"))??
         };
+        Names::of(orders).resolve(&mut call);
         if matches!(&call, HubCall::Settle(..) | HubCall::Commit(_))
             || matches!(&call, HubCall::Receive(fetch, _) if !fetch.ack.is_empty())
         {
@@ -218,7 +228,7 @@ impl AgentHub {
         };
         // Also after an error, such as a reply to a purged request: the process has finished with these messages.
         self.unsettled.settle(&settlement);
-        verb.response(answer?)
+        Names::of(orders).response(verb, answer?)
     }
 
     async fn receive(&self, mut fetch: Fetch, wait: Duration) -> Result<FetchResult, HubError> {
@@ -253,6 +263,7 @@ impl AgentHub {
 
     /// Makes a call until a manager has decided it. One with a transient message is not made again where it may have had its effect.
     async fn call(&self, mut call: HubCall) -> Result<HubResponse, HubError> {
+        self.gate.before_hub_call(&call).await?;
         let waits_until = Instant::now() + call.wait_mut().map_or(Duration::ZERO, |wait| *wait);
         let deadline = waits_until + PATIENCE;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));

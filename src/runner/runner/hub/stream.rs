@@ -9,10 +9,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{AgentHub, DesiredPlacement, credit::Credit};
+use super::{AgentHub, DesiredPlacement, credit::Credit, names::Names};
 use crate::{
     http::{Body, IntoResponse, Lasting, Problem, Response, header, params::Params},
-    model::hub::{Fetch, HubCall, HubError, MessageView},
+    model::hub::{Fetch, HubCall, HubError},
 };
 
 /// After so long without a message a stream sends a comment, so that both ends notice a dead connection.
@@ -22,7 +22,7 @@ const COMMENT: &[u8] = b": still here\n\n";
 struct MessageStream {
     hub: Arc<AgentHub>,
     credit: Credit,
-    /// For `ack_seconds`, which can change while the process runs.
+    /// For `ack_seconds` and `allow`, which can change while the process runs.
     orders: watch::Receiver<DesiredPlacement>,
 }
 
@@ -60,10 +60,11 @@ impl MessageStream {
             &fetched.deliveries,
             Duration::from_secs(policy.ack_seconds.into()),
         );
-        let events = fetched
-            .deliveries
-            .iter()
-            .map(|one| MessageView::from(one).as_event());
+        let names = Names::of(&self.orders);
+        let events = fetched.deliveries.iter().map(|one| {
+            let json = serde_json::to_string(&names.message(one)).unwrap_or_default();
+            format!("data: {json}\n\n")
+        });
         Ok(events.collect::<Vec<_>>().concat().into())
     }
 }

@@ -54,6 +54,8 @@ agent checkpoint ls thing
 agent checkpoint get thing
 agent checkpoint put thing file
 agent checkpoint rm thing 1
+agent restore thing --to 1
+agent files thing
 agent rollback thing
 agent restart thing
 agent start thing
@@ -97,7 +99,8 @@ const IN_SPECS: &str = "deploy:name project_name secret config subscribe allow_s
 
 /// The textual arguments that name no object of a namespace.
 const OTHER_TEXT: &str = "command content_type expose host id idempotency_key image key payload prefix profile restart \
-    schedule search sort_by spread strategy timezone traceparent user value working_dir migrate:to";
+    schedule search sort_by spread strategy timezone traceparent user value working_dir migrate:to \
+    files:at files:path restore:to";
 
 /// Collects the arguments that could hold a name, as `NOUN VERB:ID`.
 fn textual_arguments(command: &Command, path: &str, found: &mut BTreeSet<String>) {
@@ -219,6 +222,16 @@ fn the_flags_of_a_spec_get_the_prefix_but_are_saved_without_it() {
         assert_eq!(whole.pointer(pointer), Some(&json!(expected)), "{pointer}");
     }
     assert!(!json!(spec.flags().unwrap()).to_string().contains("staging"));
+}
+
+#[test]
+fn a_whole_spec_records_the_prefix_and_an_update_does_not() {
+    let fields = Fields::of(json!({"name": "web", "command": "true"}), "a test".into()).unwrap();
+    let fields = fields.prefixed(&staging());
+    let mut spec = fields.named(None).unwrap();
+    assert_eq!(json!(spec.env), json!({"QUORATE_INPUT_PREFIX": "staging-"}));
+    spec.env.clear();
+    assert_eq!(fields.over(&spec, &json!(spec)).unwrap(), json!(spec));
 }
 
 #[test]
