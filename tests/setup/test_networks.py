@@ -140,6 +140,7 @@ class Clones(Cluster):
             copy.boot()
             copy.wait_for(expected)
             copy.kill()
+        self.assertIn("registered at another address", leave(late, code=1))
         m3.boot()
         until("the original is back", lambda: peers(m1) == before)
         leave(early, "--local")

@@ -6,7 +6,10 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::host::{Host, Service, read_json};
-use crate::{cli::CliError, client::types::ContainerView};
+use crate::{
+    cli::CliError,
+    client::types::{ContainerView, ManagerView},
+};
 
 /// The file `start.json`, as `runner::containers::incarnation` writes it.
 #[derive(Default, Deserialize)]
@@ -19,6 +22,7 @@ struct LastStart {
 /// The file `address.json`, as `process::address` writes it.
 #[derive(Deserialize)]
 struct ManagerAddress {
+    address: String,
     is_copy: bool,
 }
 
@@ -37,8 +41,12 @@ fn is_running(dir: &Path) -> bool {
     fs::File::open(dir.join("lock")).is_ok_and(|file| file.try_lock().is_err())
 }
 
-/// Fails unless `runner` is the one on this machine.
-pub(super) fn check_is_original(host: &Host, runner: &ContainerView) -> Result<(), CliError> {
+/// Fails unless `runner` and `member` are the ones on this machine.
+pub(super) fn check_is_original(
+    host: &Host,
+    runner: &ContainerView,
+    member: Option<&ManagerView>,
+) -> Result<(), CliError> {
     let dir = host.data_dir(Service::Runner)?;
     let start: LastStart = read_json(&dir.join("start.json")).unwrap_or_default();
     let manager = read_json::<ManagerAddress>(&host.data_dir(Service::Manager)?.join("address.json"));
@@ -47,8 +55,12 @@ pub(super) fn check_is_original(host: &Host, runner: &ContainerView) -> Result<(
         // Managers before version 0.4 do not show the lock.
         None => start.claim == 0 && is_running(&dir),
     };
-    let evidence = if manager.is_ok_and(|manager| manager.is_copy) {
+    // A copy that boots while its original is off has the latest runner, but the cluster does not accept its manager's address.
+    let is_registered_elsewhere = |own: &ManagerAddress| member.is_some_and(|one| one.session != own.address);
+    let evidence = if manager.as_ref().is_ok_and(|manager| manager.is_copy) {
         "its manager was found on another machine"
+    } else if manager.as_ref().is_ok_and(is_registered_elsewhere) {
+        "its manager is registered at another address"
     } else if start.number < runner.start_number {
         "its runner has started elsewhere since"
     } else if runner.manager.is_some() && !is_here {

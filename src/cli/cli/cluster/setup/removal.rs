@@ -147,14 +147,15 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let client = global.client(&target)?;
     let machine = Machine::find(&client, &request.runner).await?;
-    if let Some(host) = host {
-        copies::check_is_original(host, &machine.runner)?;
-    }
     let name = &machine.runner.name;
     // This rejects a login that is not an admin's, before anything is drained.
     client.settings().await?;
     let members = client.managers().await?.items;
     let manager = request.manager.or(machine.manager());
+    if let Some(host) = host {
+        let member = members.iter().find(|member| Some(member.id) == manager);
+        copies::check_is_original(host, &machine.runner, member)?;
+    }
     let manager = manager.filter(|id| members.iter().any(|member| member.id == *id));
     let others: Vec<_> = members
         .iter()
