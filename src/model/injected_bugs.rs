@@ -77,6 +77,9 @@ bugs! {
     NoSecondDrain "no-second-drain":
         "a save ignores the writes that happened while it read the files: it mixes two states of the directory",
         shown by "files" under "the death of a machine";
+    EarlyOutput "early-output":
+        "with `sync`, output does not wait for its save: acknowledged writes are lost",
+        shown by "files-sync" under "the death of a machine";
     MappingMissed "mapping-missed":
         "a save ignores shared mappings: it lacks what a program wrote through them",
         shown by "a program with a writable mapping" under "the death of a machine";

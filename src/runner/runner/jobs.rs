@@ -2,6 +2,8 @@
 //!
 //! The record is synced before the process starts, and again when it has ended for good. In between, the shim's exit file stands in
 //! for the result. Both stay until the managers remove the placement, which follows the hello that carries the result.
+//!
+//! With `sync`, a success is recorded only after the job's files are saved, and the exit file never stands in for it.
 
 use std::{
     cmp::Reverse,
@@ -28,9 +30,11 @@ use super::{
         program::{ending, exit_code},
         shim_link::ShimExit,
     },
+    sync::holds_result,
 };
 use crate::{
     backoff::Backoff,
+    machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
         error_chain,
@@ -67,6 +71,9 @@ struct Attempt {
     generation: Generation,
     restarts: u32,
     outcome: Option<Outcome>,
+    /// For a job with `sync`, the boot in which it started. A reboot may lose writes that preceded its exit.
+    #[serde(default)]
+    sync_boot: Option<String>,
 }
 
 /// The end of a process that is not started again.
@@ -139,7 +146,8 @@ pub(super) async fn stored_results(dirs: Dirs, container: ContainerId) -> Vec<Pl
 
 fn stored_result(home: &Path, container: ContainerId, placement: PlacementId) -> Option<PlacementReport> {
     let attempt = Attempt::read(home, container)?;
-    let outcome = attempt.outcome.or_else(|| Outcome::of_shim(home))?;
+    let exit = || Outcome::of_shim(home).filter(|exit| attempt.sync_boot.is_none() || exit.code != Some(0));
+    let outcome = attempt.outcome.clone().or_else(exit)?;
     Some(PlacementReport {
         placement,
         replica: attempt.replica,
@@ -174,6 +182,7 @@ impl Actor {
             generation: order.generation,
             restarts,
             outcome,
+            sync_boot: order.spec.is_sync().then(boot_id),
         };
         let home = self.context.facilities.dirs.home(self.id);
         let written = blocking(move || attempt.write(&home)).await;
@@ -199,6 +208,7 @@ impl Actor {
                 return seen;
             };
             let outcome = match attempt.outcome {
+                None if attempt.sync_boot.is_some_and(|boot| boot != boot_id()) => None,
                 None if seen.is_some() => return seen,
                 outcome => outcome.or_else(|| Outcome::of_shim(&home)),
             };
@@ -239,12 +249,19 @@ impl Actor {
     }
 
     /// Reports the end of a process that is not started again, after its files and its output.
-    pub(super) async fn finish(&self, order: &DesiredPlacement, outcome: Outcome, restarts: u32) {
+    pub(super) async fn finish(&self, order: &DesiredPlacement, mut outcome: Outcome, restarts: u32) {
+        let is_held = holds_result(&order.spec, outcome.code);
+        if is_held && let Err(failure) = self.save_within(order, restarts, Duration::MAX).await {
+            (outcome.code, outcome.reason) = (None, format!("{}; {failure}", outcome.reason));
+        }
         if let Err(error) = self.record_attempt(order, restarts, Some(outcome.clone())).await {
             tracing::warn!(replica = %self.replica, %error, "a job's result may not survive a restart of this runner");
         }
         let (state, exit_code) = (outcome.state(), outcome.code);
-        let reason = self.save_before_leaving(order, outcome.reason, restarts).await;
+        let reason = match is_held {
+            true => outcome.reason,
+            false => self.save_before_leaving(order, outcome.reason, restarts).await,
+        };
         let (tails, export) = (&self.context.facilities.tails, &self.context.facilities.export);
         tokio::join!(
             tails.flushed(Some(self.id), LAST_OUTPUT),
@@ -273,6 +290,7 @@ mod tests {
             generation: 1,
             restarts: 0,
             outcome: None,
+            sync_boot: None,
         };
         attempt.write(dir.path()).unwrap();
         let code = |container| {
@@ -288,6 +306,13 @@ mod tests {
         ] {
             fs::write(dir.path().join("ending"), exit).unwrap();
             assert_eq!((code(1), code(2)), (expected, None), "{exit}");
+        }
+        // With `sync`, an exit is no success until the files are saved.
+        attempt.sync_boot = Some(boot_id());
+        attempt.write(dir.path()).unwrap();
+        for (exit, expected) in [("0", None), ("768", Some(3))] {
+            fs::write(dir.path().join("ending"), exit).unwrap();
+            assert_eq!(code(1), expected, "{exit}");
         }
         // The shim records a timeout like any other stop.
         attempt.outcome = Some(Outcome {

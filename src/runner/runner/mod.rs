@@ -32,6 +32,7 @@ mod liveness;
 mod process;
 mod saves;
 mod streams;
+mod sync;
 
 use std::{
     fs::File,

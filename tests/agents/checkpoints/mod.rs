@@ -7,3 +7,4 @@ mod power_cuts;
 mod recovery;
 pub mod restores;
 mod saving;
+mod sync;

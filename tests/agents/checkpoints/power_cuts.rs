@@ -200,3 +200,22 @@ async fn an_older_disk_does_not_replace_a_newer_save() {
         .await;
     assert_eq!(found, "saturday\nfriday\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, loop devices"]
+async fn with_sync_a_file_that_a_power_cut_tears_comes_from_its_save() {
+    let mut machine = Machine::new().await;
+    let fields = json!({"sync": true, "checkpoint": {"directory": true}});
+    machine.stage.deploy("app", IDLE, fields).await;
+    machine.stage.running("app").await;
+    machine.in_directory("echo first >notes").await;
+    machine.save_until("first").await;
+    // The disk gets the truncation, but not the new content.
+    machine
+        .in_directory(": >notes; sync notes; echo second >>notes")
+        .await;
+    machine.cut_power().await;
+    assert_eq!(machine.in_directory("cat notes").await, "first\n");
+    let app = machine.stage.running("app").await;
+    assert!(app.replicas[0].went_back.is_some_and(|one| one.sync));
+}

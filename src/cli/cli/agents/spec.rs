@@ -79,6 +79,9 @@ pub struct SpecArgs {
     /// Keep the files that each replica writes beside its code, in its home and in its volumes; `--keep-files=false` turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(in crate::cli) keep_files: Option<bool>,
+    /// Hold responses, messages and acknowledgements until the files written before them are saved; `--sync=false` turns this off
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(in crate::cli) sync: Option<bool>,
     /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(in crate::cli) move_after: Option<u64>,
@@ -245,6 +248,7 @@ impl SpecArgs {
             ("working_dir", json!(self.working_dir)),
             ("checkpoint.directory", json!(self.state_dir.then_some(true))),
             ("files.keep", json!(self.keep_files)),
+            ("sync", json!(self.sync)),
             ("files.move_after_seconds", json!(self.move_after)),
             ("user", json!(self.user)),
             ("constraints", json!(self.constraints)),

@@ -101,17 +101,21 @@ impl Deployment<'_> {
             bundles.kept_files = listed;
             // A state directory would take the place of the local API's checkpoint.
             if !(spec.keeps_files() && current.is_some_and(|current| !current.has_state_dir())) {
-                spec.checkpoint.get_or_insert_default().directory = true;
+                spec.checkpoint
+                    .get_or_insert_with(crate::model::CheckpointPolicy::unspecified)
+                    .directory = true;
             }
         }
         let is_news = match spec.keeps_files() {
-            true => !current.is_some_and(AgentSpec::keeps_files),
+            true => {
+                !current.is_some_and(|current| current.keeps_files() && current.is_sync() == spec.is_sync())
+            }
             false => spec.has_writable_code() && spec.kind == AgentKind::Service,
         };
         if is_news {
             eprintln!("{}", files::describe(spec, is_supported));
         }
-        Ok(())
+        check_sync(spec)
     }
 
     /// Sets `files` of the agents of a Dockerfile.
@@ -127,6 +131,16 @@ impl Deployment<'_> {
                 && files::is_default_for(spec)
                 && self.supports_files(spec).await?;
             files::choose(spec, agent.as_ref().map(|agent| &*agent.spec), is_wanted);
+            // Its home would be saved, but hardly any image keeps its data there.
+            if spec.is_sync() && !has_volumes && !spec.has_state_dir() {
+                return Err(CliError::usage(
+                    format!(
+                        "agent `{}` cannot have `sync`: its image has no volume, so its files are not saved",
+                        spec.name
+                    ),
+                    "add a `VOLUME` for its data to the Dockerfile, or pass --sync=false",
+                ));
+            }
             if !has_volumes && spec.kind == AgentKind::Service {
                 eprintln!(
                     "agent {} loses the files that it writes at an update or a move; a `VOLUME` in the Dockerfile keeps them",
@@ -135,8 +149,14 @@ impl Deployment<'_> {
             }
         }
         fit_volumes(drafts.iter_mut());
-        Ok(())
+        drafts.iter().try_for_each(|draft| check_sync(&draft.spec))
     }
+}
+
+/// Fails before anything is uploaded or a release command runs, if the managers would refuse the spec's `sync`.
+fn check_sync(spec: &AgentSpec) -> Result<(), CliError> {
+    spec.sync_obstacle()
+        .map_or(Ok(()), |why| Err(CliError::usage(why, "nothing was deployed")))
 }
 
 pub(super) fn fit_volumes<'a>(drafts: impl Iterator<Item = &'a mut Draft>) {

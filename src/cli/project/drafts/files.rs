@@ -37,9 +37,11 @@ pub(crate) fn uses_checkpoints(sources: &Sources<'_>) -> bool {
         })
 }
 
-/// Sets `files` unless the project does: as the agent has it now, or else if it `is_wanted`. Exclusions come only from the project.
+/// Sets `files` unless the project does: as the agent has it now, or else if it `is_wanted` or `sync` needs it. Exclusions come only
+/// from the project.
 pub(crate) fn choose(spec: &mut AgentSpec, current: Option<&AgentSpec>, is_wanted: bool) {
     let earlier = current.and_then(|current| current.files.as_deref());
+    let is_wanted = is_wanted || spec.is_sync() && !spec.has_state_dir();
     if spec.files.is_none() && spec.handover == Handover::Cold {
         let keep = earlier.map(|files| files.keep).or(is_wanted.then_some(true));
         spec.files = keep.map(|keep| {
@@ -131,14 +133,16 @@ pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
         } else {
             ""
         };
-        return format!(
-            "agent {name} keeps the files that it writes {code}in its home; if its machine dies, the last second or so can be lost"
-        );
+        let risk = match spec.is_sync() {
+            true => "its responses and messages wait until those files are saved",
+            false => "if its machine dies, the last second or so can be lost; --sync prevents that",
+        };
+        return format!("agent {name} keeps the files that it writes {code}in its home; {risk}");
     }
     let remedy = match is_supported {
         true => "--keep-files keeps them",
         false => {
-            "list them in `keep_files`, or upgrade all machines, run `quorate cluster finalize` and pass --keep-files"
+            "list them in `keep_files`, or pass --keep-files after an admin has upgraded all machines and run `quorate cluster finalize`"
         }
     };
     let but = if spec.kept_files().is_empty() {

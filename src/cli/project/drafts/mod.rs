@@ -84,6 +84,10 @@ impl Draft {
             earlier: None,
         };
         draft.spec.env.remove("PORT");
+        // It has no state directory, which may be all that the main process saves.
+        if self.spec.has_saves() && !draft.spec.has_saves() {
+            draft.spec.sync = None;
+        }
         draft.require(command.interpreter)?;
         Ok(draft)
     }

@@ -63,6 +63,7 @@ impl Release {
             restart: RestartPolicy::Never,
             on_disconnect: DisconnectPolicy::Exclusive,
             files: None,
+            sync: None,
             ..first.companion("release", &command)?.spec
         };
         let mounts = job.container.iter().flat_map(|container| &container.mounts);

@@ -18,3 +18,4 @@ pub(super) mod sleep;
 pub(super) mod spec;
 mod spec_size;
 pub(super) mod spec_validation;
+mod sync;

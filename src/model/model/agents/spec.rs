@@ -212,6 +212,10 @@ pub struct AgentSpec {
     /// interrupted job starts again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
+    /// Holds each response, message, acknowledgement and job result until the files that were written before it are saved. The
+    /// program's own outgoing connections and published ports are not held. An update or a rollback that omits it leaves it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync: Option<bool>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
@@ -270,7 +274,8 @@ named!(
         "container",
         "depends_on",
         "files",
-        "at_most_once"
+        "at_most_once",
+        "sync"
     ]
 );
 
@@ -305,7 +310,10 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::model::cluster::next::SINCE;
         }
-        if self.files.is_some() || self.at_most_once {
+        if self.files.is_some() || self.at_most_once || self.sync.is_some() {
+            return 4;
+        }
+        if self.checkpoint.is_some_and(|policy| policy.history.is_some()) {
             return 4;
         }
         if self.has_writable_code() || self.is_released() || self.has_exact_image() {
@@ -385,6 +393,7 @@ impl AgentSpec {
             expose: self.expose.clone(),
             bundles: self.bundles.clone(),
             files: self.files.clone(),
+            sync: self.sync,
             ..other.clone()
         };
         *self == but_for_policies
@@ -393,6 +402,7 @@ impl AgentSpec {
             && self.kept_files() == other.kept_files()
             && self.saved_scope() == other.saved_scope()
             && self.has_state_dir() == other.has_state_dir()
+            && self.is_sync() == other.is_sync()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.
             && self.expose.is_some() == other.expose.is_some()

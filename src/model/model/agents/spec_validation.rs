@@ -170,7 +170,8 @@ impl AgentSpec {
             !policy.directory || policy.signal.is_none(),
             "`checkpoint.directory` cannot be combined with `checkpoint.signal`: the runner saves the directory by itself",
         )?;
-        within("checkpoint.keep", policy.keep, 1..=100)?;
+        // Zero means that it was omitted.
+        within("checkpoint.keep", policy.keep.max(1), 1..=100)?;
         within("checkpoint.keep_seconds", policy.keep_seconds, 0..=YEAR)?;
         within("checkpoint.every_seconds", policy.every_seconds, 0..=YEAR)
     }

@@ -126,9 +126,11 @@ impl AgentSpec {
             && self.mounts().iter().any(writes)
     }
 
-    /// Takes `files` from the agent's current spec, unless this one has its own or cannot keep files. Omitting a field must not
-    /// make a program start without its data.
+    /// Takes `files` and `sync` from the agent's current spec, unless this one has its own or cannot keep files. Omitting a field
+    /// must not make a program lose data.
     pub fn inherit_files(&mut self, current: &Self) {
+        self.sync = self.sync.or(current.sync);
+        self.inherit_history(current);
         match (&mut self.files, &current.files) {
             (Some(own), Some(theirs)) => {
                 own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use super::history::{SaveChoice, SavedFile, rfc_3339};
 use crate::model::{Blob, PlacementId, Revision, Timestamp};
 
 /// The most bytes that the files of a save may take.
@@ -126,6 +127,9 @@ pub struct WentBack {
     pub at: Timestamp,
     /// The time of the save. Every write before it was kept. Null if there was no save, so that the directory was empty.
     pub saved_at: Option<Timestamp>,
+    /// Whether the previous process had `sync`, so that the save has every write that preceded its delivered output.
+    #[serde(default)]
+    pub sync: bool,
 }
 
 impl WentBack {
@@ -136,6 +140,10 @@ impl WentBack {
                 .into();
         };
         let time = jiff::Timestamp::from_millisecond(saved.0.cast_signed()).unwrap_or_default();
-        format!("went back to its save of {time:.3}; any later writes are lost")
+        let loss = match self.sync {
+            true => "with `sync`, it has everything that was acknowledged",
+            false => "any later writes are lost",
+        };
+        format!("went back to its save of {time:.3}; {loss}")
     }
 }

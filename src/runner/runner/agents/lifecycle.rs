@@ -33,6 +33,7 @@ use crate::{
             },
         },
         streams::proxy::Endpoint,
+        sync::Gate,
     },
 };
 
@@ -118,11 +119,13 @@ impl Lifecycle<'_> {
         let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
         let (record, home) = (self.setup.record.clone(), facilities.dirs.home(actor.id));
         let process = (actor.id, blocking(move || record.receiver(&home)).await);
+        let gate = Gate::new(&self.order.spec, actor.checkpoint.barrier());
         let endpoint = Endpoint::new(
             &self.setup.files,
             self.setup.record.chosen_port,
             cues.epoch.subscribe(),
             lease.clone(),
+            gate.clone(),
         );
         if self.origin == Origin::TakenUp {
             endpoint.activity.note_receiver();
@@ -136,6 +139,7 @@ impl Lifecycle<'_> {
                 signs.clone(),
                 endpoint.activity.clone(),
                 lease.clone(),
+                gate,
             ),
             who: actor.who(self.order),
             epoch: cues.epoch.subscribe(),

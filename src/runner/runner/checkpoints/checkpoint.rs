@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::{
     fs::File,
-    sync::{Mutex as Turn, Notify, watch},
+    sync::{Mutex as Turn, watch},
     time::{Instant, sleep},
 };
 
@@ -32,6 +32,7 @@ use crate::{
         blocking,
         isolation::account::Account,
         saves::{remote::Replaced, saver::Saver},
+        sync::Barrier,
     },
 };
 
@@ -83,9 +84,7 @@ pub(in crate::runner) struct CheckpointFile {
     /// Why the last save of the state directory failed, as a clause of the replica's reason.
     pub unsaved: watch::Sender<Option<String>>,
     pub saver: Arc<Turn<Saver>>,
-    /// Every write before this time is saved. While it has a receiver, `save_wanted` starts a save at once.
-    pub saved_through: watch::Sender<Option<Instant>>,
-    pub save_wanted: Notify,
+    barrier: Mutex<Arc<Barrier>>,
 }
 
 impl CheckpointFile {
@@ -95,6 +94,7 @@ impl CheckpointFile {
         facilities: Arc<RunnerServices>,
         orders: watch::Receiver<DesiredPlacement>,
     ) -> Self {
+        let unsaved = watch::Sender::default();
         Self {
             placement,
             replica,
@@ -102,11 +102,24 @@ impl CheckpointFile {
             orders,
             known: Mutex::default(),
             turn: Turn::default(),
-            unsaved: watch::Sender::default(),
+            barrier: Mutex::new(Barrier::new(unsaved.clone())),
+            unsaved,
             saver: Arc::default(),
-            saved_through: watch::Sender::default(),
-            save_wanted: Notify::new(),
         }
+    }
+
+    /// The barrier of the current process, or of the last one.
+    pub(in crate::runner) fn barrier(&self) -> Arc<Barrier> {
+        self.barrier
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Replaces the barrier before the directory is prepared for another process.
+    pub(super) fn renew_barrier(&self) {
+        let mut barrier = self.barrier.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *barrier, Barrier::new(self.unsaved.clone())).close();
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -88,8 +88,10 @@ impl Actor {
         !marker.predates_boot() || (self.keeps_through_reboots() && marker.disk_has(self.checkpoint.latest()))
     }
 
+    /// With `sync` the save is the safer copy: it has all that was delivered, while a power cut can tear a file that the program
+    /// rewrites without `fsync`. Output then need not wait for the local disk either.
     pub(super) fn keeps_through_reboots(&self) -> bool {
-        !self.context.facilities.restore_after_reboot
+        !self.context.facilities.restore_after_reboot && !self.orders.borrow().spec.is_sync()
     }
 
     /// Makes this placement, which has no process, the owner of its replica's directory.
@@ -157,6 +159,7 @@ impl Actor {
         }
         // This also waits for the blocking work of a cancelled save.
         let mut saver = self.checkpoint.saver.lock().await;
+        self.checkpoint.renew_barrier();
         let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
         let (old, keep, entry) = blocking(move || {
             let entry = store.parent(&home, replica);

@@ -30,6 +30,9 @@ const SAVED_WITHIN: Duration = Duration::from_secs(30);
 /// The pause after a failed save. It is longer if the attempt was expensive.
 const RETRY: Duration = Duration::from_secs(2);
 
+/// The longest such pause with `sync`. Output that waits for the next attempt must not time out first.
+const MAX_SYNC_RETRY: Duration = Duration::from_secs(5);
+
 /// A lag that exceeds the spec's interval by this much is reported as a failure.
 const MAX_LAG: Duration = Duration::from_secs(60);
 const LAGGING: &str =
@@ -82,11 +85,16 @@ impl Actor {
         // The replicas of a runner often start together, and need not save together.
         let mut ticks = interval_at(Instant::now() + TICK.mul_f64(rand::random()), TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut saved, mut was_quiet) = (Instant::now(), false);
+        let max_retry = if order.spec.is_sync() {
+            MAX_SYNC_RETRY
+        } else {
+            MAX_LAG
+        };
+        let (mut saved, mut was_quiet, barrier) = (Instant::now(), false, self.checkpoint.barrier());
         loop {
             let began = tokio::select! {
                 tick = ticks.tick() => tick,
-                () = self.checkpoint.save_wanted.notified() => Instant::now(),
+                () = barrier.woken() => Instant::now(),
                 Some(()) = self.await_write(), if was_quiet => {
                     ticks.reset();
                     Instant::now()
@@ -111,7 +119,7 @@ impl Actor {
                 Ok(true) => saved = began,
                 Ok(false) => {}
                 Err(failure) if failure.is_temporary => {}
-                Err(_) => sleep((began.elapsed() * 10).clamp(RETRY, MAX_LAG)).await,
+                Err(_) => sleep((began.elapsed() * 10).clamp(RETRY, max_retry)).await,
             }
         }
     }
@@ -143,8 +151,7 @@ impl Actor {
         {
             self.report_lag();
         }
-        let is_awaited = self.checkpoint.saved_through.receiver_count() > 0;
-        let is_due = is_awaited || since_last >= interval && saver.is_due(shims);
+        let is_due = self.checkpoint.barrier().is_awaited() || since_last >= interval && saver.is_due(shims);
         if !is_due && saver.must_open() {
             // The next tick tries again, and so does a save, which reports the failure.
             let _ = timeout(SAVED_WITHIN, self.open_directory(&mut saver, order)).await;
@@ -201,17 +208,33 @@ impl Actor {
         reason: String,
         restarts: u32,
     ) -> String {
+        match self.save_within(order, restarts, LAST_SAVE_WITHIN).await {
+            Ok(()) => reason,
+            Err(failure) => format!("{reason}; {failure}"),
+        }
+    }
+
+    /// Saves the directory after an exit, and retries temporary failures for up to `limit`.
+    ///
+    /// # Errors
+    /// A clause for the replica's reason.
+    pub(in crate::runner) async fn save_within(
+        &self,
+        order: &DesiredPlacement,
+        restarts: u32,
+        limit: Duration,
+    ) -> Result<(), String> {
         if !order.spec.has_saves() {
-            return reason;
+            return Ok(());
         }
         let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
         loop {
             let Err(failure) = self.save_last(order).await else {
-                return reason;
+                return Ok(());
             };
             let is_leaving = self.orders.borrow().want == TargetState::Leave;
-            if !failure.is_temporary || is_leaving || began.elapsed() >= LAST_SAVE_WITHIN {
-                return format!("{reason}; {}", failure.reason);
+            if !failure.is_temporary || is_leaving || began.elapsed() >= limit {
+                return Err(failure.reason);
             }
             self.report(
                 order,
@@ -227,7 +250,14 @@ impl Actor {
     async fn save(&self, order: &DesiredPlacement, shims: Option<&Shims>) -> Result<bool, SaveError> {
         let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
         loop {
-            match Box::pin(self.try_save(order, shims.cloned())).await {
+            let attempted = Instant::now();
+            let result = Box::pin(self.try_save(order, shims.cloned())).await;
+            if let Err(failure) = &result {
+                self.checkpoint
+                    .barrier()
+                    .record_failure(attempted, &failure.reason, failure.is_temporary);
+            }
+            match result {
                 Ok(false) => return Ok(false),
                 Ok(true) => {
                     self.set_unsaved(None);
@@ -263,7 +293,9 @@ impl Actor {
         if saver.must_open() {
             self.open_directory(&mut saver, order).await?;
         }
+        let (barrier, is_last) = (self.checkpoint.barrier(), shims.is_none());
         let attempt = Attempt {
+            is_awaited: barrier.is_awaited(),
             parent,
             marker,
             shims,
@@ -275,7 +307,7 @@ impl Actor {
         }
         let (began, is_saved) = (Instant::now(), self.save_changes(saver, attempt).await?);
         if is_saved {
-            self.checkpoint.saved_through.send_replace(Some(began));
+            barrier.record_save(began, is_last);
         }
         Ok(is_saved)
     }

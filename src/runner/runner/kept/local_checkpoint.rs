@@ -105,11 +105,8 @@ impl CheckpointFile {
                 Ok((version, Instant::now()))
             })
             .await?;
-            let mut progress = self.saved_through.subscribe();
-            self.save_wanted.notify_one();
-            // The sender lives as long as `self`.
-            let _ = progress.wait_for(|through| *through > Some(written)).await;
-            Ok(version)
+            let saved = self.barrier().wait(written).await;
+            saved.map(|()| version).map_err(|why| outcome_unknown(&why))
         };
         timeout(SAVED_WITHIN, saved).await.unwrap_or_else(|_| {
             let why = self.unsaved.borrow().clone();

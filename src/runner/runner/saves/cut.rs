@@ -61,9 +61,21 @@ pub(super) enum Cut {
     Deferred,
 }
 
+/// What depends on a cut.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// Only the lag does.
+    Routine,
+    /// Output may pass because of it, so [`Cut::Unchanged`] must be true of one moment, like any other cut.
+    MayReleaseOutput,
+    /// Output is waiting for it, so it also pauses the program whenever it has to.
+    HoldsOutput,
+}
+
 /// Follows the changes of one state directory.
 pub(super) struct Tracker {
     pub scanner: Scanner,
+    pub urgency: Urgency,
     /// The time of the oldest write that has been noticed, but not saved.
     unsaved_since: Option<Instant>,
     usage: Usage,
@@ -108,6 +120,7 @@ impl Tracker {
         }
         Self {
             scanner,
+            urgency: Urgency::Routine,
             unsaved_since: None,
             usage: Usage::default(),
             has_silent_files: false,
@@ -180,8 +193,12 @@ impl Tracker {
         }
         let cut = self.try_cut(shims, is_forced).and_then(|cut| match cut {
             Cut::Taken(_) if !self.scanner.draft.tree().totals().fit() => Err(ScanError::TooLarge),
+            Cut::Taken(_) if !self.scanner.draft.has_changes() && !is_forced => Ok(Cut::Unchanged),
             cut => Ok(cut),
         });
+        if matches!(cut, Ok(Cut::Unchanged)) {
+            self.unsaved_since = None;
+        }
         self.was_too_large = matches!(cut, Err(ScanError::TooLarge));
         if matches!(cut, Err(_) | Ok(Cut::Unchanged)) {
             self.scanner.discard();
@@ -208,8 +225,13 @@ impl Tracker {
             self.sweep()?;
         }
         if !self.scanner.draft.has_changes() && !is_forced {
-            self.unsaved_since = None;
-            return Ok(Cut::Unchanged);
+            // The scan misses data that has moved to another file since the drain, as in a rename or a database's checkpoint.
+            if self.urgency != Urgency::Routine && !planted!(NoSecondDrain) {
+                self.drain();
+            }
+            if !self.scanner.is_dirty() {
+                return Ok(Cut::Unchanged);
+            }
         }
         if self.has_silent_files || self.unsaved_since.is_none() {
             self.note_write(silent_since);
@@ -229,6 +251,9 @@ impl Tracker {
                 break;
             }
             bytes = self.scan()?;
+        }
+        if self.urgency == Urgency::HoldsOutput {
+            return self.cut_paused(shims);
         }
         if shims.is_some() && !self.may_pause() {
             return Ok(Cut::Deferred);

@@ -13,7 +13,7 @@ use std::{
 use tokio::sync::{Notify, OwnedMutexGuard};
 
 use super::{
-    cut::{Cut, Tracker},
+    cut::{Cut, Tracker, Urgency},
     limits::Survey,
     pending::Pending,
     remote::{self, RemoteSave},
@@ -72,6 +72,8 @@ pub(in crate::runner) struct Attempt {
     pub shims: Option<Shims>,
     pub spec: Arc<AgentSpec>,
     pub should_flush: bool,
+    /// Whether a task waits for the save.
+    pub is_awaited: bool,
 }
 
 impl Saver {
@@ -165,6 +167,11 @@ impl Saver {
                     .base
                     .0
                     .is_none_or(|latest| latest.epoch != attempt.marker.epoch);
+        tracker.urgency = match (attempt.spec.is_sync(), attempt.is_awaited) {
+            (false, _) => Urgency::Routine,
+            (true, false) => Urgency::MayReleaseOutput,
+            (true, true) => Urgency::HoldsOutput,
+        };
         let (began, cut) = (Instant::now(), tracker.cut(attempt.shims.as_ref(), is_forced));
         self.rests_until = Some(Instant::now() + MAX_REST.min(began.elapsed() * 2));
         if let Ok(Cut::Taken(taken)) = cut {
@@ -254,7 +261,9 @@ impl Actor {
     ) -> Result<(), SaveError> {
         let uplink = &self.context.facilities.uplink;
         // After an incremental save the directory is opened in any case, so that going back is reported.
-        let wants_archive = self.context.facilities.save_archives && !order.spec.keeps_files();
+        // An archive has only the state directory, and is too slow for output to wait for it.
+        let allows_archive = !order.spec.keeps_files() && !order.spec.is_sync();
+        let wants_archive = self.context.facilities.save_archives && allows_archive;
         let is_archived = wants_archive && self.checkpoint.latest().is_none_or(|latest| !latest.incremental);
         let fits_archive = |latest: Checkpoint| latest.blob.bytes <= MAX_STATE_DIR_BYTES;
         let response = if uplink.protocol() < SAVES_VERSION || is_archived {
@@ -276,8 +285,7 @@ impl Actor {
                 saver.rebase(latest, takes_delta);
                 (saver.needs_archive, saver.restore) = (false, None);
             }
-            // An archive has only the state directory.
-            CallResponse::Opened { .. } | CallResponse::NeedsArchive if !order.spec.keeps_files() => {
+            CallResponse::Opened { .. } | CallResponse::NeedsArchive if allows_archive => {
                 *saver = Saver {
                     needs_archive: true,
                     ..Saver::default()

@@ -7,13 +7,13 @@ use tokio::{
     time::sleep,
 };
 
-use super::{connections::Phase, engine, exec, proxy::Via, usage};
+use super::{connections::Phase, engine, exec, usage};
 use crate::{
     model::{
         ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, StreamHeader,
         StreamResponse, StreamService,
     },
-    runner::{agents::context::RunnerServices, blocking, process::output::LogReader},
+    runner::{agents::context::RunnerServices, blocking, process::output::LogReader, sync::output_of},
     wire::{self, WireError, streams::Stream},
 };
 
@@ -72,6 +72,9 @@ async fn take(
     if header.service != StreamService::Engine {
         accept(&mut stream).await?;
     }
+    if let Some((target, via)) = output_of(header.service) {
+        return facilities.proxy.serve(stream, target, via).await;
+    }
     match header.service {
         StreamService::Engine => match engine::connect(facilities).await {
             Ok(socket) => {
@@ -83,9 +86,8 @@ async fn take(
         StreamService::Echo => echo(stream).await,
         StreamService::Logs(query) => logs(stream, facilities, query).await,
         StreamService::Exec(placement) => exec::serve(stream, facilities, header.container, placement).await,
-        StreamService::Proxy(target) => facilities.proxy.serve(stream, target, Via::Api).await,
-        StreamService::Call(target) => facilities.proxy.serve(stream, target, Via::Agent).await,
-        StreamService::Gateway(target) => facilities.proxy.serve(stream, target, Via::Gateway).await,
+        // Served above.
+        StreamService::Proxy(_) | StreamService::Call(_) | StreamService::Gateway(_) => Ok(()),
         StreamService::Usage(placement) => {
             let shim = facilities
                 .launches()

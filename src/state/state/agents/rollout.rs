@@ -232,10 +232,12 @@ impl State {
                     .spec_of(rollout.from)
                     .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
-                    self.set_spec(
-                        agent,
-                        self.without_taken_hosts(self.restored_spec(spec, &agent.spec)),
-                    );
+                    let mut restored = self.without_taken_hosts(self.restored_spec(spec, &agent.spec));
+                    // The failed update may be the one that made `sync` possible.
+                    if restored.sync_obstacle().is_some() {
+                        Arc::make_mut(&mut restored).sync = None;
+                    }
+                    self.set_spec(agent, restored);
                     self.revive(agent.id, |state| state.is_terminal() || state.is_unplaced());
                     RolloutState::Reverting
                 });

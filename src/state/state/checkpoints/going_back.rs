@@ -5,7 +5,7 @@
 //! dead machine had any such writes, so an idle replica is reported too.
 //!
 //! Files are kept by default, also for programs that never write one. Such a replica gets the event and the status, but is not a
-//! problem and raises no alert.
+//! problem and raises no alert. The same holds for a replica with `sync`, whose save has everything that was acknowledged.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::{Outcome, Writer},
-    model::{AgentId, ContainerId, ReplicaId, Timestamp, save::WentBack},
+    model::{AgentId, ContainerId, ReplicaId, Revision, Timestamp, save::WentBack},
     state::{Decision, State},
 };
 
@@ -34,6 +34,8 @@ pub(in crate::state) struct DirectoryUse {
     has_written: bool,
     /// Whether the replica was stateless when it went back.
     was_stateless: bool,
+    /// If the process with the open directory has `sync`, the version of the save that backs its delivered output.
+    sync_save: Option<Revision>,
 }
 
 impl State {
@@ -62,6 +64,9 @@ impl State {
                     self.chain(replica, latest.version)
                         .map_or(latest.at, |chain| chain.taken_at)
                 }),
+                // A backup lacks the later saves, and an operator may have deleted or replaced the latest one.
+                sync: used.sync_save > Some(self.recovered)
+                    && used.sync_save == self.checkpoint(replica).map(|latest| latest.version),
             };
             (used.went_back, used.was_stateless) = (Some(went_back), self.is_stateless(replica));
             self.touch_agent(replica.agent);
@@ -108,13 +113,23 @@ impl State {
 
     /// Records whether the active placement may have writes that are not in the latest checkpoint.
     pub(super) fn set_writing(&mut self, replica: ReplicaId, is_writing: bool) {
-        let open_in = self
-            .active(replica)
-            .filter(|_| is_writing)
-            .map(|one| one.container);
+        let active = self.active(replica).filter(|_| is_writing);
+        let open_in = active.map(|one| one.container);
+        let spec = active.and_then(|one| self.spec_of(one));
+        let sync_save = self
+            .checkpoint(replica)
+            .filter(|_| spec.is_some_and(|spec| spec.is_sync()))
+            .map(|latest| latest.version);
         let used = self.directory_use(replica);
-        if used.open_in != open_in {
-            self.directories.insert(replica, DirectoryUse { open_in, ..used });
+        if (used.open_in, used.sync_save) != (open_in, sync_save) {
+            self.directories.insert(
+                replica,
+                DirectoryUse {
+                    open_in,
+                    sync_save,
+                    ..used
+                },
+            );
         }
     }
 
@@ -126,7 +141,11 @@ impl State {
             agent: service.id,
             ordinal: 1,
         };
-        if job.is_release_of(&service.spec) && service.spec.keeps_only_volumes() {
+        // A restore that has yet to overwrite the volumes replaces those writes too.
+        if job.is_release_of(&service.spec)
+            && service.spec.keeps_only_volumes()
+            && !self.has_fresh_restore(replica)
+        {
             self.directories
                 .get_mut(&replica)?
                 .open_in
@@ -145,7 +164,7 @@ impl State {
         self.directory_use(replica).went_back
     }
 
-    /// The replicas that went back in the last hour, except for stateless ones.
+    /// The replicas that went back in the last hour, except for stateless ones and those with `sync`.
     #[doc(hidden)]
     pub fn recently_went_back(&self, now: Timestamp) -> impl Iterator<Item = (ReplicaId, WentBack)> {
         let all = self
@@ -153,7 +172,7 @@ impl State {
             .iter()
             .filter(|(_, used)| !used.was_stateless)
             .filter_map(|(replica, used)| Some((*replica, used.went_back?)));
-        all.filter(move |(_, one)| now.since(one.at) < RECENT)
+        all.filter(move |(_, one)| !one.sync && now.since(one.at) < RECENT)
     }
 
     /// The container whose directory may have writes that are in no save.

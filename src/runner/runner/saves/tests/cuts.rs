@@ -149,3 +149,20 @@ fn a_directory_that_the_program_has_created_again_is_saved() {
     fs::write(replica.path("notes"), "friday").unwrap();
     replica.save_and_compare();
 }
+
+#[test]
+fn a_file_that_keeps_moving_is_not_taken_for_no_change() {
+    let mut replica = Replica::new();
+    fs::write(replica.path("a"), distinct(1, 8 << 20)).unwrap();
+    replica.save();
+    replica.tracker.disable_sweeps();
+    let mut program = replica.run(
+        "import os\nopen('m0', 'w').close()\nprint()\nfor n in range(1 << 60): os.rename(f'm{n}', f'm{n + 1}')",
+    );
+    program.ask("");
+    // While the unchanged `a` is read again, the file leaves all names that have had an event.
+    drop(File::options().write(true).open(replica.path("a")).unwrap());
+    replica.tracker.urgency = super::super::cut::Urgency::HoldsOutput;
+    replica.save();
+    assert_eq!(contents(&replica.restore()).len(), 2);
+}

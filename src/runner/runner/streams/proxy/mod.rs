@@ -45,6 +45,7 @@ use crate::{
         hub::AgentHub,
         isolation::account::Account,
         liveness::lease::Lease,
+        sync::{Gate, Held},
     },
     wire::{self, WireError, streams::Stream},
 };
@@ -92,6 +93,7 @@ pub(in crate::runner) fn prepare(memory: &Path, owner: Option<Account>) -> io::R
 pub(in crate::runner) struct Endpoint {
     epoch: watch::Receiver<Revision>,
     lease: Option<Lease>,
+    gate: Gate,
     socket: PathBuf,
     /// The value of `$PORT`, if the runner chose it.
     chosen_port: Option<u16>,
@@ -112,10 +114,12 @@ impl Endpoint {
         chosen_port: Option<u16>,
         epoch: watch::Receiver<Revision>,
         lease: Option<Lease>,
+        gate: Gate,
     ) -> Arc<Self> {
         Arc::new(Self {
             epoch,
             lease,
+            gate,
             socket: files.dir.join(SOCKET),
             chosen_port,
             refused: Notify::new(),
@@ -171,6 +175,8 @@ impl Endpoint {
                 PROXIED_OUT,
             )?,
         );
+        // Waiting here as well lets a failed save be reported before anything is sent.
+        self.gate.pass().await?;
         let mut stream = facilities
             .uplink
             .open(&RunnerCall::Proxy)
@@ -186,8 +192,9 @@ impl Endpoint {
             )
             .into());
         };
+        let (stream, gate) = self.gate.hold_request(stream);
         let until = async move {
-            let _places = places;
+            let _held = (places, gate);
             pending().await
         };
         outbound.send(stream, &answer?, until).await
@@ -226,7 +233,7 @@ impl Default for Proxy {
 
 /// A connection to a target, with what a call to an agent holds.
 struct Connected {
-    socket: Socket,
+    socket: Either<Socket, Held<Socket>>,
     lease: Option<Lease>,
     _place: Option<(OwnedSemaphorePermit, InFlight)>,
 }
@@ -293,7 +300,8 @@ impl Proxy {
         let (placement, epoch, port) = match target {
             ProxyTarget::Port(port) => {
                 return Ok(Connected {
-                    socket: Either::Left(to_port(port).await?),
+                    // A port of the container belongs to no agent, so it has no gate.
+                    socket: Either::Left(Either::Left(to_port(port).await?)),
                     lease: None,
                     _place: None,
                 });
@@ -326,7 +334,7 @@ impl Proxy {
             }
         })?;
         Ok(Connected {
-            socket,
+            socket: endpoint.gate.hold(socket),
             lease: endpoint.lease.clone(),
             _place: Some((place, call)),
         })
@@ -357,9 +365,10 @@ mod tests {
             owner: None,
             is_world_readable: false,
         };
-        proxy
-            .endpoints()
-            .insert(PlacementId(1), Endpoint::new(&files, None, told, None));
+        proxy.endpoints().insert(
+            PlacementId(1),
+            Endpoint::new(&files, None, told, None, Gate::default()),
+        );
         assert!(!reached(0).await && !reached(7).await);
         epoch.send_replace(7);
         assert!(reached(7).await && !reached(6).await && !reached(8).await);

@@ -14,7 +14,7 @@ use crate::{
 /// Fields that cannot reach another namespace, with the reason.
 const HARMLESS: &[(&str, &str)] = &[
     (
-        "files.keep files.exclude files.exclude_volumes files.move_after_seconds",
+        "files.keep files.exclude files.exclude_volumes files.move_after_seconds sync",
         "it saves and moves only what the agent can write to",
     ),
     (
@@ -48,7 +48,7 @@ const HARMLESS: &[(&str, &str)] = &[
     ),
     (
         "replicas resources.cpu_millis resources.memory_bytes checkpoint.keep checkpoint.keep_seconds checkpoint.every_seconds \
-         checkpoint.signal checkpoint.directory keyed keys.max_keys keys.max_bytes keys.max_timers keys.max_backlog \
+         checkpoint.signal checkpoint.directory checkpoint.history keyed keys.max_keys keys.max_bytes keys.max_timers keys.max_backlog \
          keys.expire_seconds mailbox.ack_seconds mailbox.max_attempts mailbox.max_messages mailbox.max_bytes",
         "it concerns the agent's own resources and data, which count against the namespace's quota",
     ),

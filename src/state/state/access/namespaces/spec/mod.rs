@@ -138,6 +138,7 @@ impl SpecCheck<'_> {
             output: _,
             preemptible: _,
             at_most_once: _,
+            sync: _,
             update: _,
             handover: _,
             rebalance: _,

@@ -1,0 +1,216 @@
+//! `sync`: every kind of output waits for a save, and none is delivered if the save fails.
+//!
+//! The test plays the agent's server and uses its local API. The agent saves by itself only once an hour, so a write that is in a save
+//! got there because output waited for it.
+
+use axum::body::Body;
+use quorate::model::AgentState;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::{
+    stage::{IDLE, Stage},
+    streams::proxy_ends::{Answer, Caller, Target},
+    support::Cluster,
+};
+
+const APP: &str = "/api/v1/agents/app/proxy";
+const PEER: &str = "/v1/agents/app-peer";
+
+struct Scene {
+    stage: Stage,
+    operator: Caller,
+    /// The local API of `app`.
+    app: Caller,
+    /// The server of `app-peer`.
+    peer: Target,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let mut stage = Stage::without_docker(Cluster::of(3).set("blobs.quota", 4_000_000)).await;
+        stage.add_process("a").await;
+        let (own, peer) = (Target::default(), Target::default());
+        let app = json!({
+            "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600},
+            "local_api": "loopback", "ports": [own.listen().await],
+        });
+        stage.deploy("app", IDLE, app).await;
+        stage
+            .deploy("app-peer", IDLE, json!({"ports": [peer.listen().await]}))
+            .await;
+        stage.running("app").await;
+        stage.running("app-peer").await;
+        Self {
+            operator: Caller::of_manager(&stage, 0),
+            app: Caller::of_agent(&stage, "app").await,
+            stage,
+            peer,
+        }
+    }
+
+    async fn inside(&self, script: &str) {
+        self.stage
+            .ok(&format!("agent exec app -- cd $QUORATE_STATE_DIR; {script}"))
+            .await;
+    }
+
+    async fn write(&self, note: &str) {
+        self.inside(&format!("echo '[{note}]' >notes")).await;
+    }
+
+    async fn is_saved(&self, note: &str) -> bool {
+        let archive = self.stage.fed("agent checkpoint get app", b"").await.stdout;
+        String::from_utf8_lossy(&archive).contains(&format!("[{note}]"))
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Answer {
+        let headers = [("content-type", "application/json")];
+        Answer::of(
+            self.app
+                .send("POST", path, &headers, Body::from(body.to_string()))
+                .await,
+        )
+        .await
+    }
+
+    /// Makes `app` hold a message, and returns its number.
+    async fn hold_message(&self) -> Value {
+        self.post("/v1/hub/send", json!({"to": "app", "text": "work"}))
+            .await
+            .seen();
+        let received = self.post("/v1/hub/receive", json!({"wait_seconds": 30})).await;
+        received.seen()["messages"][0]["number"].clone()
+    }
+}
+
+/// The calls of the local API that deliver something, for a process that holds message `number`.
+fn outputs(number: &Value) -> [(&'static str, Value); 6] {
+    let message = json!({"to": "app-peer", "text": "done"});
+    [
+        ("/v1/hub/ack", json!({"numbers": [number]})),
+        ("/v1/hub/receive", json!({"ack": [number]})),
+        ("/v1/hub/send", message.clone()),
+        ("/v1/hub/batch", json!({"messages": [message]})),
+        ("/v1/commit", json!({"state": 1})),
+        (PEER, json!({})),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_output_follows_a_save_of_the_writes_before_it() {
+    let scene = Scene::new().await;
+    for (path, body) in outputs(&scene.hold_message().await) {
+        scene.write(path).await;
+        assert!(!scene.is_saved(path).await, "{path}");
+        scene.post(path, body).await.seen();
+        assert!(scene.is_saved(path).await, "{path}");
+    }
+    scene.write("response").await;
+    scene.operator.get(APP, &[]).await.seen();
+    assert!(scene.is_saved("response").await);
+
+    // Output on a connection that is already open, in either direction.
+    for (note, caller, path) in [("served", &scene.operator, APP), ("called", &scene.app, PEER)] {
+        let mut socket = caller.upgrade(&format!("{path}/socket")).await.unwrap();
+        scene.write(note).await;
+        socket.write_all(b"frame").await.unwrap();
+        socket.read_exact(&mut [0; 5]).await.unwrap();
+        assert!(scene.is_saved(note).await, "{note}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_delivered_while_saves_fail_and_the_status_says_why() {
+    let scene = Scene::new().await;
+    let number = scene.hold_message().await;
+    scene
+        .inside("head -c 5000000 /dev/urandom >$QUORATE_WORK_DIR/video; mv $QUORATE_WORK_DIR/video .")
+        .await;
+    let calls = outputs(&number).map(|(path, body)| scene.post(path, body));
+    let (response, calls) = tokio::join!(scene.operator.get(APP, &[]), futures::future::join_all(calls));
+    assert!(
+        response.status == 504 && response.text.contains("withheld"),
+        "{response:?}"
+    );
+    for call in calls {
+        assert!(call.status == 503 && call.text.contains("quota"), "{call:?}");
+    }
+    assert!(!scene.peer.was_asked("/"));
+    scene.stage.needs_attention("state_not_saved", "video").await;
+
+    scene.inside("rm video").await;
+    scene.operator.get(APP, &[]).await.seen();
+    let acknowledged = scene.post("/v1/hub/ack", json!({"numbers": [number]})).await;
+    assert_eq!(acknowledged.seen()["unknown"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_succeeds_only_if_its_files_are_saved() {
+    let mut stage = Stage::without_docker(Cluster::of(3).set("blobs.quota", 4_000_000)).await;
+    stage.add_process("a").await;
+    for (name, bytes, exit_code) in [("small", 1_000, Some(0)), ("large", 5_000_000, None)] {
+        let script = format!("head -c {bytes} /dev/urandom >$QUORATE_STATE_DIR/result");
+        let fields =
+            json!({"kind": "job", "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600}});
+        stage.deploy(name, &script, fields).await;
+        let job = stage.until(name, |job| job.state.is_terminal()).await;
+        let replica = &job.replicas[0];
+        assert_eq!(
+            (replica.exit_code, replica.outcome_unknown),
+            (exit_code, exit_code.is_none()),
+            "{replica:?}"
+        );
+        assert_eq!(
+            job.state == AgentState::Failed,
+            replica.reason.contains("quota"),
+            "{replica:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sync_outlasts_updates_and_rollbacks_and_is_refused_where_it_cannot_hold() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let is_sync = async || stage.client.agent("app").await.unwrap().spec.sync == Some(true);
+    let refused = async |line: &str, words: &str| {
+        let output = stage.fed(line, b"").await;
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(words),
+            "{output:?}"
+        );
+    };
+    refused("agent deploy --name app --sync -- sleep 1000", "keeps no files").await;
+    stage
+        .ok("agent deploy --name app --state-dir -- sleep 1000")
+        .await;
+    stage
+        .ok("agent deploy --name app --state-dir --sync -- sleep 1001")
+        .await;
+    stage
+        .ok("agent deploy --name app --state-dir -- sleep 1002")
+        .await;
+    assert!(is_sync().await);
+    stage.ok("agent rollback app --to 1").await;
+    assert!(is_sync().await);
+    refused(
+        "agent deploy --name app --state-dir --at-least-once -- sleep 1000",
+        "--sync=false",
+    )
+    .await;
+    stage
+        .ok("agent deploy --name app --state-dir --sync=false -- sleep 1000")
+        .await;
+    assert!(!is_sync().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_update_does_not_leave_sync_on_a_spec_without_saves() {
+    let stage = Stage::with_processes(&["a"]).await;
+    stage.deploy("app", IDLE, json!({})).await;
+    stage.running("app").await;
+    let broken = json!({"sync": true, "checkpoint": {"directory": true}, "update": {"on_failure": "revert"}});
+    stage.deploy("app", "exit 1", broken).await;
+    let reverted = stage.until("app", |app| app.spec.checkpoint.is_none()).await;
+    assert_eq!(reverted.spec.sync, None);
+}
