@@ -39,6 +39,7 @@ pub(super) static FILES: &[(&str, &[u8])] = files![
     "_namespace.py",
     "_otel.py",
     "_output.py",
+    "_saves.py",
     "_state.py",
     "_stream.py",
     "_threads.py",
