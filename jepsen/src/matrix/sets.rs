@@ -269,9 +269,10 @@ pub(super) fn sets() -> Vec<Set> {
             .map(|&(name, faults, is_quick)| (format!("{workloads}, {name}"), faults, is_quick));
         sets.extend(own.chain(shared).map(|(name, faults, is_quick)| Set {
             name,
-            // `jobs` alone writes too few entries for the snapshots that these faults need.
+            // `jobs` alone writes too few entries for a snapshot, and stores no blob.
             workloads: match workloads {
                 JOBS if faults.iter().any(|fault| fault.starts_with("damage-snapshot")) => "jobs,register",
+                JOBS if faults.iter().any(|fault| fault.starts_with("blob-")) => "jobs,checkpoints",
                 _ => workloads,
             },
             faults,
