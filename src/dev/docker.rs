@@ -68,6 +68,11 @@ fn printed(output: io::Result<Output>, args: &[&str]) -> io::Result<String> {
 /// # Errors
 /// When a library is missing, or `docker` or `tar` fails.
 pub fn make_image(program: &Path, tag: &str, work: &Path) -> io::Result<()> {
+    make_image_with(program, &[], tag, work)
+}
+
+/// Like [`make_image`], and the image also has these files of this machine, at the same paths.
+pub(super) fn make_image_with(program: &Path, files: &[PathBuf], tag: &str, work: &Path) -> io::Result<()> {
     let root = work.join("image");
     if root.exists() {
         fs::remove_dir_all(&root)?;
@@ -76,12 +81,14 @@ pub fn make_image(program: &Path, tag: &str, work: &Path) -> io::Result<()> {
     fs::create_dir_all(&temporary)?;
     fs::set_permissions(&temporary, Permissions::from_mode(0o1777))?;
     fs::copy(program, inside(&root, Path::new(PROGRAM)))?;
-    for library in libraries(program)? {
-        let target = inside(&root, &library);
+    for file in libraries(program)?.iter().chain(files) {
+        let target = inside(&root, file);
         // It has the image's root above it.
         fs::create_dir_all(target.parent().unwrap_or(&root))?;
         // Copying follows links, so the image has the file under the name it is asked for by.
-        fs::copy(&library, target).map_err(while_doing(library.display()))?;
+        if !target.exists() {
+            fs::copy(file, target).map_err(while_doing(file.display()))?;
+        }
     }
     let imported = import(&root, tag);
     fs::remove_dir_all(&root)?;
@@ -118,7 +125,7 @@ fn import(root: &Path, tag: &str) -> io::Result<()> {
 }
 
 /// The libraries that the loader would take; none for a static binary.
-fn libraries(program: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn libraries(program: &Path) -> io::Result<Vec<PathBuf>> {
     let output = Command::new("ldd").arg(program).output();
     let output = output.map_err(while_doing("cannot run `ldd`"))?;
     // `name => /path (0x…)`, or `/path (0x…)` for the loader itself.

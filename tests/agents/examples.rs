@@ -21,6 +21,11 @@ fn frameworks_work_at_both_of_their_urls() {
 }
 
 #[test]
+fn the_guest_book_keeps_every_acknowledged_entry() {
+    unittest(&mut from_source(), "test_guestbook", Path::new(QUORATE));
+}
+
+#[test]
 fn the_unit_tests_of_the_desk_pass() {
     passes(from_source().arg("discover").arg(at("examples/desk/tests")));
 }

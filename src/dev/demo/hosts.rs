@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::stage::Stage;
-use crate::dev::docker;
+use super::{python::Python, stage::Stage};
+use crate::{dev::docker, task::run_blocking};
 
 /// What containers of a demonstration carry, with its process id.
 const LABEL: &str = "quorate.demo";
@@ -35,8 +35,8 @@ impl Hosts {
         Self::Processes
     }
 
-    /// The names of the two, as the cluster knows them, once they were started.
-    pub fn start(&mut self, stage: &Stage) -> io::Result<Vec<String>> {
+    /// Starts the two hosts, and returns their names in the cluster. Containers get a copy of `python`.
+    pub fn start(&mut self, stage: &Stage, python: Option<&Python>) -> io::Result<Vec<String>> {
         let Self::Docker {
             work,
             image,
@@ -48,7 +48,11 @@ impl Hosts {
         remove_left_over()?;
         let id = std::process::id();
         let tag = format!("quorate-demo:{id}");
-        docker::make_image(&std::env::current_exe()?, &tag, work)?;
+        // A Python that cannot be copied must not end the demo. `can_run` finds that it is missing.
+        let files = python
+            .and_then(|python| python.image_files().ok())
+            .unwrap_or_default();
+        docker::make_image_with(&std::env::current_exe()?, &files, &tag, work)?;
         let tag = image.insert(tag);
         let (managers, token) = stage.for_runners()?;
         let label = format!("{LABEL}={id}");
@@ -86,6 +90,16 @@ impl Hosts {
         Ok(containers.clone())
     }
 
+    /// Whether this interpreter can load the guest book on these hosts.
+    pub fn can_run(&self, python: &Python) -> bool {
+        match self {
+            Self::Docker { containers, .. } => containers.first().is_some_and(|name| {
+                docker::docker(&[&["exec", name, &python.program][..], &Python::probe()].concat()).is_ok()
+            }),
+            Self::Processes => true,
+        }
+    }
+
     /// The program of the example agent, on these hosts.
     pub fn program(&self) -> io::Result<String> {
         match self {
@@ -95,9 +109,13 @@ impl Hosts {
     }
 
     /// Kills one, with all in it.
-    pub fn kill(&self, name: &str, stage: &Stage) -> io::Result<()> {
+    pub async fn kill(&self, name: &str, stage: &Stage) -> io::Result<()> {
         match self {
-            Self::Docker { .. } => docker::docker(&["kill", name]).map(drop),
+            Self::Docker { .. } => {
+                // The guest book's visitor must keep writing up to the kill.
+                let name = name.to_owned();
+                run_blocking(move || docker::docker(&["kill", &name]).map(drop)).await?
+            }
             Self::Processes => stage.kill(name),
         }
     }

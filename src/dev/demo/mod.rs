@@ -1,11 +1,14 @@
-//! `quorate demo` shows a cluster updating an agent, then surviving the loss of its leader and of another agent's container.
+//! `quorate demo` shows a cluster updating an agent. Then a guest book keeps every acknowledged entry through the loss of the
+//! leader and of its container.
 //!
 //! The demo starts `quorate dev` and uses only what any user could: it deploys through a follower, kills processes by their
 //! PID files and containers with `docker kill`, and verifies each step through the API. If a step does not succeed in time,
 //! the demo exits with code 1. It removes the processes, containers, image and directory that it created, except that the
 //! directory with the logs is retained after a failure.
 
+mod guestbook;
 mod hosts;
+mod python;
 mod replicas;
 mod stage;
 mod steps;

@@ -30,7 +30,7 @@ pub(super) async fn show(stage: &Stage, client: &Client, program: &str) -> io::R
     let deploy = async |word: &str| {
         println!("      write `{word}` to {GREETING}, and run `quorate deploy`");
         fs::write(project.join(GREETING), format!("{word}\n"))?;
-        stage.deploy(&project).await
+        stage.deploy(&project, stage.ids(), &[]).await
     };
     deploy(OLD).await?;
     let replicas = all_say(client, "deployed", OLD).await?;

@@ -93,12 +93,22 @@ impl Stage {
         self.dir.with_file_name(name)
     }
 
-    /// Runs `quorate deploy` on a project, without waiting for its rollout.
-    pub async fn deploy(&self, project: &Path) -> io::Result<()> {
+    /// Runs `quorate deploy` on a project through these managers, without waiting for its rollout.
+    pub async fn deploy(
+        &self,
+        project: &Path,
+        managers: impl IntoIterator<Item = u64>,
+        flags: &[&str],
+    ) -> io::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["deploy", "--no-wait", "--timeout", "60s", "--dir"]);
+        command.args(["deploy", "--no-wait", "--timeout", "60s"]);
+        for endpoint in managers.into_iter().filter_map(|id| self.endpoint(id)) {
+            command.arg("--endpoint").arg(endpoint);
+        }
+        command.arg("--ca").arg(self.dir.join(CA_CERT_FILE));
+        command.arg("--token-file").arg(self.dir.join(ADMIN_TOKEN_FILE));
         // The user's environment may name another cluster.
-        command.arg(&self.dir).arg(project).env_clear().kill_on_drop(true);
+        command.arg(project).args(flags).env_clear().kill_on_drop(true);
         let output = command.env("TMPDIR", std::env::temp_dir()).output().await?;
         if output.status.success() {
             return Ok(());

@@ -4,20 +4,26 @@ use std::{future::Future, io, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{hosts::Hosts, replicas, stage::Stage};
+use super::{
+    guestbook::{self, Visitor},
+    hosts::Hosts,
+    python::Python,
+    replicas,
+    stage::Stage,
+};
 use crate::{
     client::{Client, ClientError, Condition, Page, types::AgentView},
     model::{AgentSpec, AgentState, ContainerState},
 };
 
-const AGENT: &str = "demo";
+pub(super) const AGENT: &str = "demo";
 const CONFIG: &str = "demo";
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How long any step may take, on a slow machine and with no proof that a container is dead.
-const STEP: Duration = Duration::from_secs(60);
+pub(super) const STEP: Duration = Duration::from_secs(60);
 
 /// How long the agent is looked at after the leader's death: longer than any window after which a
 /// leader that is wrong about containers would act.
@@ -29,30 +35,54 @@ const TRY: Duration = Duration::from_secs(1);
 pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
     println!("\n[2/6] Wait for two containers");
     let all = stage.client(stage.ids(), TRY)?;
-    let names = hosts.start(stage)?;
+    let python = Python::find();
+    let names = hosts.start(stage, python.as_ref())?;
     ready(&all, &names).await?;
 
     println!("\n[3/6] Deploy two replicas, read their output, update them and roll back");
     replicas::show(stage, &stage.client(stage.ids(), STEP)?, &hosts.program()?).await?;
 
-    println!("\n[4/6] Deploy another agent through a follower");
+    let python = python.filter(|python| hosts.can_run(python));
+    if python.is_some() {
+        println!("\n[4/6] Deploy a plain SQLite guest book with `sync`, through a follower");
+    } else {
+        println!("\n[4/6] Deploy another agent through a follower");
+        println!(
+            "      leaving out the SQLite guest book, which needs a `python3` with the `sqlite3` module"
+        );
+    }
     let leader = leader(&all).await?;
     let follower = others(stage, leader)
         .next()
         .ok_or_else(|| wrong("there is no follower"))?;
     println!("      manager {leader} is the leader; sending the request to manager {follower}");
-    let before = deploy(&stage.client([follower], STEP)?, hosts).await?;
-
-    println!("\n[5/6] Kill the leader, manager {leader} (kill -9)");
+    let before = deploy(stage, follower, hosts, python.as_ref()).await?;
     write(&all, "before").await.map_err(io::Error::other)?;
-    kill_leader(stage, leader, &before).await?;
 
-    let home = container(&before)?;
+    let faults = kill_leader_and_container(stage, hosts, leader, &before);
+    match python {
+        Some(_) => Visitor::arrive(&all).await?.write_during(faults).await?,
+        None => faults.await?,
+    }
+    println!("\nAll steps succeeded.");
+    Ok(())
+}
+
+async fn kill_leader_and_container(
+    stage: &Stage,
+    hosts: &Hosts,
+    leader: u64,
+    before: &AgentView,
+) -> io::Result<()> {
+    println!("\n[5/6] Kill the leader, manager {leader} (kill -9)");
+    kill_leader(stage, leader, before).await?;
+
+    let home = container(before)?;
     println!("\n[6/6] Kill the agent's container, {home} ({})", hosts.way());
     let all = stage.client(others(stage, leader), TRY)?;
     let begin = Instant::now();
-    hosts.kill(&home, stage)?;
-    let after = elsewhere(&all, &before).await?;
+    hosts.kill(&home, stage).await?;
+    let after = elsewhere(&all, before).await?;
     let took = begin.elapsed();
     println!(
         "      the agent is running in {} with epoch {}, {took:.2?} after the kill",
@@ -63,7 +93,7 @@ pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
         read(&all).await? == "after",
         "the config does not have the last value written",
     )?;
-    println!("      the config is still there\n\nAll steps succeeded.");
+    println!("      the config is still there");
     Ok(())
 }
 
@@ -92,13 +122,23 @@ async fn leader(client: &Client) -> io::Result<u64> {
     until("a leader", async || Ok(client.cluster_status().await?.leader)).await
 }
 
-async fn deploy(follower: &Client, hosts: &Hosts) -> io::Result<AgentView> {
-    let spec = serde_json::json!({
-        "name": AGENT, "command": hosts.program()?, "args": ["example-agent"],
-    });
-    let spec: AgentSpec = serde_json::from_value(spec)?;
-    let begin = Instant::now();
-    follower.deploy_agent(&spec).await.map_err(io::Error::other)?;
+/// Deploys the guest book, or the example agent if there is no Python.
+async fn deploy(
+    stage: &Stage,
+    manager: u64,
+    hosts: &Hosts,
+    python: Option<&Python>,
+) -> io::Result<AgentView> {
+    let (follower, begin) = (stage.client([manager], STEP)?, Instant::now());
+    if let Some(python) = python {
+        guestbook::deploy(stage, manager, python).await?;
+    } else {
+        let spec = serde_json::json!({
+            "name": AGENT, "command": hosts.program()?, "args": ["example-agent"],
+        });
+        let spec: AgentSpec = serde_json::from_value(spec)?;
+        follower.deploy_agent(&spec).await.map_err(io::Error::other)?;
+    }
     let agent = until("the agent to run", async || {
         Ok(Some(follower.agent(AGENT).await?).filter(runs))
     })

@@ -333,6 +333,7 @@ fn demo(args: &[&str]) -> (String, u32) {
     assert!(child.wait().unwrap().success(), "{words}");
     let said = |word: &str| words.lines().filter(|line| line.ends_with(word)).count();
     assert_eq!((said(": hello"), said(": bonjour")), (4, 2), "{words}");
+    assert!(words.contains("the guest book has all "), "{words}");
     (words, child.id())
 }
 
