@@ -7,6 +7,7 @@
 //! | `lag` | the time from a write until a save has it |
 //! | `data` | incompressible files |
 //! | `sqlite`, `litestream` | lag, lost writes and throughput of `sqlite_writer.py` |
+//! | `sync` | the cost of `sync`, with `sqlite_server.py` |
 //! | `change` | a small change in a large directory, beside restic |
 //! | `postgres`, `crowd`, `failover` | the other measurements |
 
@@ -20,6 +21,7 @@ mod options;
 mod postgres;
 mod sqlite;
 mod stage;
+mod sync;
 
 use std::path::{Path, PathBuf};
 
@@ -87,6 +89,7 @@ impl Run<'_> {
                 self.rounds(async |round| sqlite::throughput(self, round).await)
                     .await
             }
+            Part::Sync => self.rounds(async |round| sync::measure(self, round).await).await,
             Part::Tree => change::tree(self, options.tree_mib).await,
             Part::File => change::file(self, options.file_mib).await,
             Part::Postgres => {

@@ -19,7 +19,7 @@ pub struct Options {
         long,
         value_enum,
         value_delimiter = ',',
-        default_value = "lag,throughput,tree,file,postgres,crowd,failover"
+        default_value = "lag,throughput,sync,tree,file,postgres,crowd,failover"
     )]
     pub only: Vec<Part>,
     /// Rounds of each part; the table shows their medians
@@ -83,6 +83,8 @@ pub enum Part {
     Lag,
     /// SQLite at full speed, with and without a state directory
     Throughput,
+    /// An SQLite server with and without `sync`: lost writes, reads, and writes in WAL mode and with a rollback journal
+    Sync,
     /// A save after 1 MiB changed in files of 16 MiB, beside `restic backup`
     Tree,
     /// The same in one large file
