@@ -55,18 +55,18 @@ class History(unittest.TestCase):
         self.assertIn(f"the nearest is version {oldest} of ", self.fails("restore", "notes", "--to", "2d ago"))
         self.assertIn("`10m ago`", self.fails("restore", "notes", "--to", "yesterday"))
         for command in (["restore", "notes", "--to", str(good["version"])], ["files", "notes"]):
-            self.assertIn("operator", self.fails(*command, token=self.cluster.token("viewer")))
+            self.assertIn("(forbidden)", self.fails(*command, token=self.cluster.token("viewer")))
         self.assertRaises(NotFound, self.client.restore, "notes", timedelta(days=2))
         self.assertEqual(self.client.agent("notes")["epoch"], epoch)
 
         time = datetime.fromtimestamp((good["saved_at"] + 1) / 1000, timezone.utc)
         said = self.cluster.cli("agent", "restore", "notes", "--to", time.isoformat())
         self.assertIn(f"notes/1 runs from save {good['version']} of ", said)
-        self.assertEqual(self.run_in("notes", look).split(), ["good", "main.py", "note", "quorate.toml"])
+        self.assertEqual(self.run_in("notes", look).split(), ["good", "main.py", "note"])
         self.assertNotIn("went_back", self.client.agent("notes")["replicas"][0])
 
         undone = self.client.restore("notes", int(said.strip().rstrip("`").split()[-1]))
-        self.assertEqual(self.run_in("notes", look).split(), ["bad", "added", "main.py", "note", "quorate.toml"])
+        self.assertEqual(self.run_in("notes", look).split(), ["bad", "added", "main.py", "note"])
         self.assertEqual(self.cluster.cli("agent", "files", "notes", "note", f"--at={undone['replaced']}", "--out=-"), "good\n")
 
     def test_the_files_of_a_stopped_replica_are_listed_and_downloaded(self) -> None:
