@@ -252,7 +252,7 @@ class Agents(ActionTest):
         self.cluster.deploy("site", env={"VERSION": "2"}, **spec)
         updated = next(one["until"] for one in self.client.api("GET", "agents/site/history")["items"] if one["until"])
         page = self.open("/agents/site")
-        expect(page.locator(".page-header")).to_contain_text(self.client.api("GET", "gateway/agents/site")["url"])
+        expect(page.locator(".page-header")).to_contain_text(self.client.api("GET", "gateway/agents/site")["host_url"])
         shown = page.locator(".stat", has_text="Deployed").locator("time")
         expect(shown).to_have_attribute("title", re.compile(rf":\d\d:{updated // 1000 % 60:02}\b"))
 
