@@ -39,7 +39,7 @@ class Browser(DashboardTest):
         expect(page.get_by_role("row", name="guestbook")).to_contain_text(url)
         self.assert_accessible(page)
         page.get_by_role("link", name="guestbook", exact=True).click()
-        expect(page.get_by_role("link", name=url)).to_be_visible()
+        expect(page.locator(".key-values").get_by_role("link", name=url)).to_be_visible()
         calls = self.client.api("GET", "gateway/agents/guestbook")["calls"]["count"]
         self.assertGreater(calls, 0)
         expect(page.locator(".stat", has_text="Calls").locator(".stat-value")).to_have_text(str(calls))
