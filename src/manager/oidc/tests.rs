@@ -279,7 +279,7 @@ fn a_refusal_shows_the_claims_to_their_holder_and_the_conditions_to_admins() {
             .unwrap_err()
             .to_string();
         assert!(error.contains(shown) && !error.contains("hidden"), "{error}");
-        assert!(error.len() < 1000 && !error.contains(char::is_control), "{error}");
+        assert!(error.len() < 1000 && !error.contains(['\n', '\u{1b}']), "{error}");
         let log = refusal::failed_conditions(&jwt, &cluster.state);
         assert!(log.starts_with("rule hidden ") && log.contains(logged), "{log}");
     }

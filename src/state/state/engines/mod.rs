@@ -14,5 +14,6 @@ mod projects;
 mod restarts;
 pub(super) mod spread;
 mod suppose;
+mod volume_restores;
 mod volumes;
 mod workers;

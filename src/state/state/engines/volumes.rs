@@ -1,9 +1,8 @@
 //! Records which volumes of a project are saved, and lets them follow it to another engine.
 //!
-//! Unless an operator restores a save, a runner restores only a new volume, and uses any other as it is.
-//! So a move gives each saved volume a new *incarnation*, which is
-//! part of its name: the old volume is never used again, even if the project returns, and it is never deleted. A volume that is not
-//! saved keeps its name.
+//! Unless an operator restores a save, a runner restores only a new volume, and uses any other as it is. So a move gives each saved
+//! volume a new *incarnation*, which is part of its name: the old volume is never used again, even if the project returns, and it is
+//! never deleted. A volume that is not saved keeps its name.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,7 +10,7 @@ use crate::{
     command::Rejection,
     model::{
         Agent, AgentKind, AgentSpec, EngineId, Mount, MountKind, Name, Placement, Pool, ProjectHome,
-        ProjectSite, ReplicaId, Revision,
+        ProjectSite, ReplicaId,
     },
     state::State,
 };
@@ -43,7 +42,7 @@ fn saves_the_same(one: &AgentSpec, other: &AgentSpec) -> bool {
     one == other
 }
 
-fn first_replica(agent: &Agent) -> ReplicaId {
+pub(super) fn first_replica(agent: &Agent) -> ReplicaId {
     ReplicaId {
         agent: agent.id,
         ordinal: 1,
@@ -55,7 +54,7 @@ impl State {
         self.find_agent(pool.spec.service_agent()?)
     }
 
-    fn home_of<'a>(&self, spec: &'a AgentSpec) -> Option<(&'a Name, &ProjectHome)> {
+    pub(super) fn home_of<'a>(&self, spec: &'a AgentSpec) -> Option<(&'a Name, &ProjectHome)> {
         let project = &spec.container.as_ref()?.project;
         Some((project, self.images.projects.get(project)?))
     }
@@ -405,59 +404,9 @@ impl State {
         Some(())
     }
 
-    fn has_saved_volumes(&self, agent: &Agent) -> bool {
+    pub(super) fn has_saved_volumes(&self, agent: &Agent) -> bool {
         let spec = &agent.spec;
         spec.mounts().iter().any(|one| spec.saves_volume(one))
             || spec.keeps_files() && self.may_have_image_volumes(agent)
-    }
-
-    /// Rejects restoring these checkpoints if the runner could not overwrite the agent's volumes, or that would lose data.
-    pub(in crate::state) fn check_volumes_restorable(
-        &self,
-        agent: &Agent,
-        plan: &[(ReplicaId, Revision)],
-    ) -> Result<(), Rejection> {
-        if plan.is_empty() || !self.has_saved_volumes(agent) {
-            return Ok(());
-        }
-        let (spec, replica) = (&*agent.spec, first_replica(agent));
-        let project = self.home_of(spec).map(|(name, _)| self.project_agents(name));
-        let has_other_writer = |mount: &Mount| {
-            let mut agents = project.iter().flatten();
-            spec.saves_volume(mount) && agents.any(|other| other.spec.also_writes(spec, mount))
-        };
-        let is_upload = |(id, version): &(ReplicaId, Revision)| {
-            let mut all = self.checkpoints(*id).iter();
-            all.any(|one| one.version == *version && !one.incremental)
-        };
-        let is_unsaved = match self.active(replica) {
-            Some(placement) => placement.save_failure().is_some(),
-            None => self.open_directory_of(replica).is_some(),
-        };
-        let why = if spec.replicas > 1 || spec.mounts().iter().any(has_other_writer) {
-            "another replica or agent writes to them too; remove that writer first"
-        } else if plan.iter().any(is_upload) {
-            "that checkpoint is from before they were saved; choose a later one"
-        } else if is_unsaved {
-            "they have writes that are in no save, which would be lost; let the agent run until a save succeeds"
-        } else {
-            return Ok(());
-        };
-        Err(Rejection::Busy(format!(
-            "the volumes of agent `{}` cannot be restored: {why}",
-            spec.name
-        )))
-    }
-
-    /// Rejects an upload for an agent with saved volumes. A runner restores volumes only from a save.
-    pub(in crate::state) fn check_no_saved_volumes(&self, agent: &Agent) -> Result<(), Rejection> {
-        match self.has_saved_volumes(agent) {
-            false => Ok(()),
-            true => Err(Rejection::Busy(format!(
-                "agent `{}` has volumes, which an upload does not overwrite: go back to an earlier save with \
-                 `quorate agent restore`, or copy the files in with `quorate agent exec`",
-                agent.spec.name
-            ))),
-        }
     }
 }
