@@ -13,7 +13,7 @@ groups:
         annotations:
           check: services
           summary: "Service {{ $labels.agent }} has no ready replica."
-          description: "`quorate agent get {{ $labels.agent }}` shows the reason, and `quorate cluster health` the possible causes."
+          description: "`quorate cluster health` names it with the possible causes, and `quorate agent get` shows the reason."
 
       - alert: QuorateServiceDegraded
         expr: min by (job, agent) (quorate_service_ready_replicas unless on (job, instance) quorate_has_quorum == 0) > 0
@@ -22,7 +22,7 @@ groups:
         annotations:
           check: services
           summary: "Service {{ $labels.agent }} lacks some of its replicas."
-          description: "`quorate agent get {{ $labels.agent }}` shows the reason."
+          description: "`quorate cluster health` names it, and `quorate agent get` shows the reason."
 
       - alert: QuorateScheduleFailing
         expr: max by (job, agent) (quorate_schedule_failing unless on (job, instance) quorate_has_quorum == 0) > 0
@@ -31,7 +31,7 @@ groups:
         annotations:
           check: schedules
           summary: "The last run of the scheduled job {{ $labels.agent }} did not succeed."
-          description: "`quorate agent get {{ $labels.agent }}` lists its runs. The alert ends with the next success."
+          description: "`quorate cluster health` names it, and `quorate agent get` lists its runs. The alert ends with the next success."
 
       - alert: QuorateScheduleMissingRuns
         expr: max by (job, agent) (quorate_schedule_missing_runs unless on (job, instance) quorate_has_quorum == 0) > 0

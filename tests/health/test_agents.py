@@ -49,7 +49,8 @@ class Agents(HealthTest):
         for token in (None, tokens["blue"], "expired"):
             metrics = self.get("/metrics", token)
             self.assertNotIn("merger", metrics)
-            self.assertIn(f'quorate_service_ready_replicas{{agent="{self.agent("red-merger")["id"]}"}} 0', metrics)
+            self.assertNotIn(self.agent("red-merger")["id"], metrics)
+            self.assertRegex(metrics, r'quorate_service_ready_replicas\{agent="hidden-[0-9a-f]{12}"\} 0')
 
     def test_an_exited_service_counts_only_if_it_is_exposed(self) -> None:
         self.deploy("migration", "true", restart="never")

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 
 use super::{Problems, schedules::Schedules};
 use crate::{
-    model::AgentId,
+    model::{AgentId, digest},
     state::State,
     telemetry::health::{self, Gauge},
 };
@@ -12,7 +12,13 @@ use crate::{
 /// The most series of one gauge. The worst objects come first, so the limit never keeps an alert from firing.
 const MAX_SERIES: usize = 100;
 
-/// `counts` has the number of problems for each check. Unless `has_names` is set, agents are labelled with their ids.
+/// A stable label that reveals neither the name nor the id of an agent, which may belong to another team than the reader.
+fn alias(id: AgentId) -> String {
+    let hash = digest::of(id.to_string().as_bytes()).map(|blob| blob.id.to_string());
+    format!("hidden-{:.12}", hash.unwrap_or_default())
+}
+
+/// `counts` has the number of problems for each check. Unless `has_names` is set, agents are labelled with aliases.
 pub(super) fn render(
     state: &State,
     problems: &Problems,
@@ -22,7 +28,7 @@ pub(super) fn render(
 ) -> String {
     let label = |id: AgentId| match state.agent(id) {
         Some(agent) if has_names => agent.spec.name.to_string(),
-        _ => id.to_string(),
+        _ => alias(id),
     };
     let mut text = String::new();
     add(&mut text, health::PROBLEMS, "check", counts.iter().copied());
