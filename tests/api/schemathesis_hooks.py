@@ -96,6 +96,12 @@ def before_call(context, case, kwargs):
     # A manager contacts the issuer of a new rule. It refuses this one, which is no URL, before that.
     if isinstance(case.body, dict) and isinstance(case.body.get("issuer"), str) and ":" in case.body["issuer"]:
         case.body = {**case.body, "issuer": "issuer"}
+    # A save is named by a version, a time or an age, whose grammar the description gives only in words.
+    if is_valid(case) and case.operation.definition.raw["operationId"] in ("agents.restore", "files.list", "files.get"):
+        if "at" in (case.query or {}):
+            case.query = {**case.query, "at": "10m ago"}
+        if isinstance(case.body, dict) and "to" in case.body:
+            case.body = {**case.body, "to": "10m ago"}
     # Nothing comes to an inbox that is read, so nothing is waited for.
     if isinstance(case.body, dict) and type(case.body.get("wait_seconds")) is int and 0 < case.body["wait_seconds"] <= 30:
         case.body = {**case.body, "wait_seconds": 0}

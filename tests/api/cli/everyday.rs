@@ -283,9 +283,13 @@ fn every_verb_has_a_manual_page_with_two_examples_that_parse() {
         .filter(|line| !line.is_empty())
     {
         let ours = &line[line.find("quorate ").unwrap()..];
-        let words = ours.split(['|', '(', ')']).next().unwrap().split_whitespace();
-        let words = words.take_while(|word| !word.starts_with('>'));
-        let words: Vec<_> = words.map(|word| word.trim_matches('\'')).collect();
+        // Every second part is in quotes, and so is one word.
+        let parts = ours.split(['|', '(', ')']).next().unwrap().split('\'');
+        let words = parts.enumerate().flat_map(|(at, part)| match at % 2 {
+            0 => part.split_whitespace().collect(),
+            _ => vec![part],
+        });
+        let words: Vec<_> = words.take_while(|word| !word.starts_with('>')).collect();
         if ["dev", "demo", "manager", "runner"].contains(&words[1]) {
             // A process must not start. Its help is shown once all options before are known.
             assert!(
