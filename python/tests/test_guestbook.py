@@ -36,7 +36,7 @@ class GuestBook(unittest.TestCase):
 
         def runs_elsewhere() -> bool:
             agent = cluster.client.agent("visits")
-            return agent["state"] == "running" and agent["container_name"] != runner
+            return bool(agent["state"] == "running" and agent["container_name"] != runner)
 
         until("the guest book runs elsewhere", runs_elsewhere)
         self.assertEqual(call(), entries)

@@ -92,7 +92,7 @@ parameters! {
     /// Of a file or directory in a save.
     InSave = [
         query("at", "the save: a version, an RFC 3339 time, or an age such as `10m ago`; defaults to the latest", text().into()),
-        query("replica", "the replica number; defaults to the replica that has the version, and otherwise to 1", revision()),
+        query("replica", "the replica number; defaults to the replica that has the version, and otherwise to 1", ordinal()),
         query("path", "a path in the save, or beside the code; defaults to the whole save", text().into())
     ];
     /// Of a list that covers all replicas.
