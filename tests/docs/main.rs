@@ -1,7 +1,8 @@
-//! Checks the documentation: every link to a page or a heading resolves, and the generated pages are up to date.
+//! Checks the documentation: every link to a page, a heading or the code resolves, and the generated pages are up to date.
 
 mod reference;
 mod spec;
+mod tour;
 
 use std::{
     fs,
