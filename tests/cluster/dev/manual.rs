@@ -1,4 +1,4 @@
-//! Runs the commands of the README and of the first guide against `quorate dev`.
+//! Runs the commands of the README and of the first guides against `quorate dev`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -8,8 +8,7 @@ use tempfile::TempDir;
 use super::{Dev, QUORATE, free_ports, until};
 use crate::adoption::yard;
 
-const README: &str = include_str!("../../../README.md");
-const GUIDE: &str = include_str!("../../../docs/getting-started.md");
+const CONTAINERS: &str = include_str!("../../../docs/containers.md");
 
 /// Returns the commands of a page's console blocks between two texts.
 fn commands_between(page: &'static str, from: &str, to: &str) -> Vec<&'static str> {
@@ -42,40 +41,29 @@ fn shell(program: &Path, dir: &Path, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs commands beside a `quorate dev` with its default of two runners, and returns their output.
-fn follow(commands: &[&str]) -> Vec<String> {
-    let (dir, ports) = (TempDir::new().unwrap(), free_ports());
-    let data = dir.path().join("quorate-dev");
-    let mut command = Command::new(QUORATE);
-    command.args(["dev", "--no-adopt", "--port", &ports.first.to_string()]);
-    command.current_dir(dir.path());
-    let dev = Dev::run(&data, command);
-    let run = |line: &&str| shell(Path::new(QUORATE), dir.path(), line);
-    let output = commands.iter().map(run).collect();
-    assert_eq!(dev.stop(), Some(0));
-    // An ordinary user cannot remove read-only directories.
-    assert_eq!(run(&"find quorate-dev -type d ! -perm -u+w"), "");
-    output
+/// Runs a class of `tests/docs/test_manual.py`, which compares each command's output with the page.
+fn follow(class: &str) {
+    let ports = free_ports();
+    let output = Command::new("python3")
+        .args(["-B", "-m", "unittest", "--verbose"])
+        .arg(format!("test_manual.{class}"))
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/docs"))
+        .env("QUORATE_PROGRAM", QUORATE)
+        .env("QUORATE_PORT", ports.first.to_string())
+        .output()
+        .unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
 }
 
 #[test]
-fn the_readme_deploys_an_agent_that_survives_a_manager() {
-    let output = follow(&commands_between(README, "In another terminal", "## Performance"));
-    let listed: Vec<_> = output.last().unwrap().split_whitespace().collect();
-    assert!(
-        listed.windows(3).any(|row| row == ["greeter", "running", "2/2"]),
-        "{listed:?}"
-    );
+fn the_readme_works_as_written() {
+    follow("Readme");
 }
 
 #[test]
 fn the_first_guide_works_as_written() {
-    let commands = commands_between(GUIDE, "## Look at the cluster", "## Use a Docker container");
-    let output = follow(&commands);
-    for command in ["quorate agent logs hello", "quorate config get greeting"] {
-        let printed = &output[commands.iter().position(|line| *line == command).unwrap()];
-        assert!(printed.contains("hello"), "{command}: {printed}");
-    }
+    follow("GettingStarted");
 }
 
 /// Removes a container and its image, which have one name.
@@ -101,7 +89,7 @@ fn python_image(name: &str, work: &Path) -> String {
 
 #[test]
 #[ignore = "make test-system: needs Docker"]
-fn the_first_guide_runs_an_agent_in_an_adopted_container() {
+fn the_guide_to_containers_runs_an_agent_in_an_adopted_container() {
     let program = yard::program();
     let dir = TempDir::new().unwrap();
     let (place, said) = (dir.path().join("quorate-dev"), dir.path().join("said"));
@@ -127,7 +115,7 @@ fn the_first_guide_runs_an_agent_in_an_adopted_container() {
         shell(&program, dir.path(), &line)
     };
     let mut greetings = ["hello", "bonjour"].into_iter();
-    for line in commands_between(GUIDE, "## Use a Docker container", "## Next steps") {
+    for line in commands_between(CONTAINERS, "## Try it with Docker", "\n## ") {
         if line.starts_with("quorate agent logs") {
             let greeting = greetings.next().unwrap();
             until(greeting, || run(line).contains(greeting));
