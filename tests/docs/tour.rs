@@ -43,9 +43,11 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 
 /// Whether the line declares `name` with one of these keywords.
 fn declares(line: &str, keywords: &[&str], name: &str) -> bool {
-    let modifiers = ["pub", "crate", "super", "const", "async"];
-    let mut words = words(line).skip_while(|word| modifiers.contains(word));
-    line.trim_start().starts_with(char::is_alphabetic)
+    let line = line.trim_start();
+    let restricted = line.strip_prefix("pub(").and_then(|rest| rest.split_once(") "));
+    let line = restricted.map_or(line, |(_, rest)| rest);
+    let mut words = words(line).skip_while(|word| ["pub", "const", "async"].contains(word));
+    line.starts_with(char::is_alphabetic)
         && words.next().is_some_and(|word| keywords.contains(&word))
         && words.next() == Some(name)
 }
@@ -161,7 +163,7 @@ fn only_definitions_count_as_items_and_tests() {
         "// fn commented() {}",
         "pub(crate) struct Log;",
         "impl<T> Disk<T> for Log {",
-        "    pub(crate) async fn sync(&self) {",
+        "    pub(in crate::log) async fn sync(&self) {",
         "        called();",
         "    }",
         "}",
