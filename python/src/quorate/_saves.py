@@ -51,7 +51,8 @@ class Restore:
         """Confirms that the replica started from the save, and returns the version that this replaced."""
         copies = [at for at, save in enumerate(saves) if save["version"] > self._revision and "restored_from" in save]
         if not copies or saves[copies[-1]]["restored_from"] != self._save["version"]:
-            raise RolloutFailed("rollout_failed", "the replica does not run from that save: another change replaced the restore")
+            why = "another change replaced the restore, or it was cancelled; see the agent's events"
+            raise RolloutFailed("rollout_failed", f"the replica does not run from that save: {why}")
         return int(saves[copies[-1] - 1]["version"]) if copies[-1] else None
 
 

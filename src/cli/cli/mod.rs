@@ -218,7 +218,11 @@ impl CliCommand {
             Self::Container(_) => "container ls",
             Self::Machine(_) => "machine ls",
             Self::Discovery(_) => "discovery status",
-            Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
+            Self::Agent(
+                agents::AgentCommand::Checkpoint(_)
+                | agents::AgentCommand::Restore(_)
+                | agents::AgentCommand::Files(_),
+            ) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
             Self::Emergency(_) => "emergency ls",
             Self::Gateway(_) => "gateway ls",

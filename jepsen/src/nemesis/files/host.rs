@@ -17,7 +17,7 @@ use crate::nemesis::partition::between;
 use crate::nemesis::target::numbers;
 use crate::nemesis::{Effect, NemesisContext, kill, power};
 
-/// What an agent must achieve on another machine before its own returns.
+/// The state that an agent must reach on another machine before its own machine returns.
 pub(super) enum Until {
     Running,
     Served,

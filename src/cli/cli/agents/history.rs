@@ -20,11 +20,14 @@ use crate::{
         output::{Row, age, all_pages, bytes, moment, or_dash, word},
     },
     client::{
-        Client, Page,
+        Client, EventFilter, Page,
         checkpoints::SavePath,
         types::{AgentView, CheckpointView, RestoreRequest, RestoreView, SavedFile},
     },
-    model::{AgentState, Desired, text::escaped},
+    model::{
+        AgentState, Desired, ObjectKind,
+        text::{NOT_RESTORED, escaped},
+    },
     terminal::units::lifetime,
 };
 
@@ -95,6 +98,7 @@ pub(super) async fn restore(context: &Context, asked: Restore) -> Result<(), Cli
     }
     eprintln!("restoring {name}/{replica} to {save}");
     await_start(client, &agent, &restored, asked.wait).await?;
+    check_not_cancelled(client, name, restored.revision).await?;
     let replaced = replaced_version(client, name, &restored).await?;
     let undo =
         replaced.map(|version| format!("; to undo this, run `quorate agent restore {name} --to {version}`"));
@@ -164,6 +168,26 @@ async fn await_start(
             ));
         }
         sleep(LOOK).await;
+    }
+}
+
+/// Fails if the managers have cancelled the restore that was requested at `revision`.
+pub(super) async fn check_not_cancelled(client: &Client, name: &str, revision: u64) -> Result<(), CliError> {
+    let filter = EventFilter {
+        after: None,
+        kind: Some(ObjectKind::Agent),
+        object: Some(name.into()),
+    };
+    let events = patiently(async || client.events(&filter, true, &Page::default()).await).await?;
+    let mut later = events.items.iter().filter(|one| one.id.revision > revision);
+    match later.find(|one| one.reason.ends_with(NOT_RESTORED)) {
+        None => Ok(()),
+        Some(event) => Err(CliError::local(
+            format!("agent {name}: {}", event.reason),
+            format!(
+                "it runs with the files that it had; try again when `quorate agent checkpoint ls {name}` shows a new save"
+            ),
+        )),
     }
 }
 

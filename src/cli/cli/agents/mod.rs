@@ -364,7 +364,13 @@ impl Change {
         let changed = client.change_agent(name, action, condition).await?;
         let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
         let goal = demand(Goal::of(action, changed.revision));
-        Ok(shown.and(wait::until_done(client, name, goal, how.wait).await))
+        let mut done = wait::until_done(client, name, goal, how.wait).await;
+        if matches!(action, AgentAction::RollbackWithData(_)) && how.wait.is_some() {
+            done = history::check_not_cancelled(client, name, changed.revision)
+                .await
+                .and(done);
+        }
+        Ok(shown.and(done))
     }
 }
 

@@ -199,7 +199,7 @@ pub enum EventType {
     Stopping,
     /// An agent's process exited as intended, or a container shut down cleanly.
     Stopped,
-    /// An agent's process failed and will not be restarted, or a pool's container did not become ready.
+    /// An agent's process failed and will not be restarted, a restore was cancelled, or a pool's container did not become ready.
     Failed,
     /// An engine or a pool was added.
     Added,

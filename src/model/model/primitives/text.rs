@@ -109,6 +109,10 @@ pub const LAST_WORDS: &str = "; its last words: ";
 /// Starts the clause of a reason in which a runner reports that it could not save a state directory.
 pub const NOT_SAVED: &str = "its state directory was not saved: ";
 
+/// Ends the reason of the event that reports a cancelled restore.
+#[doc(hidden)]
+pub const NOT_RESTORED: &str = "was not restored, because its volumes have writes that are in no save";
+
 /// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
 ///
 /// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built

@@ -61,10 +61,10 @@ pub(super) enum Cut {
     Deferred,
 }
 
-/// What depends on a cut.
+/// How a cut affects the output of an agent with `sync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// Only the lag does.
+    /// The agent has no `sync`, so the cut only reduces its lag.
     Routine,
     /// Output may pass because of it, so [`Cut::Unchanged`] must be true of one moment, like any other cut.
     MayReleaseOutput,

@@ -192,7 +192,7 @@ mod tests {
         (Held::new(near, barrier.clone()), process, barrier)
     }
 
-    /// What can be read without waiting.
+    /// Reads the output that has been released, without waiting.
     fn available(held: &mut Held<DuplexStream>) -> Option<io::Result<String>> {
         let mut bytes = [0; 1024];
         let read = held.read(&mut bytes).now_or_never()?;

@@ -160,6 +160,30 @@ fn volumes_are_restored_unless_another_agent_writes_to_them() {
 }
 
 #[test]
+fn a_restore_is_cancelled_if_the_last_save_of_the_volumes_fails() {
+    for is_saved in [true, false] {
+        let mut bench = saved(json!({}));
+        let restore = crate::command::CheckpointCommand::Restore {
+            replica: REPLICA,
+            to: crate::model::save::SaveChoice::At(bench.state.now()),
+        };
+        bench.apply(Command::Checkpoint(restore)).unwrap();
+        if is_saved {
+            save(&mut bench, true);
+        }
+        bench.report(1, 1, AgentState::Stopped).unwrap();
+        assert!(bench.place(1, 1));
+        let start = bench.state.starting_checkpoint(REPLICA).unwrap();
+        let events = bench.state.events(None).unwrap();
+        let is_reported = events
+            .iter()
+            .any(|one| one.reason.ends_with(crate::model::text::NOT_RESTORED));
+        assert_eq!((start.restored_from != 0, is_reported), (is_saved, !is_saved));
+        assert_eq!(bench.state.pending_restore(REPLICA), None);
+    }
+}
+
+#[test]
 fn a_new_container_waits_for_the_address_of_its_predecessor() {
     let mut bench = running(json!({"aliases": ["web"]}), Value::Null);
     update(&mut bench, 1, |spec| spec.image = Some("next".into()));

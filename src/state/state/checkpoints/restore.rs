@@ -121,7 +121,7 @@ impl State {
         self.checkpoint(replica).is_some_and(|one| one.restored_from != 0) && !self.is_writing(replica)
     }
 
-    /// The latest checkpoint, as a runner is told. `restored_from` makes it overwrite the replica's volumes. That is cleared once a
+    /// The checkpoint from which a runner starts the replica. `restored_from` makes it overwrite the volumes, and is cleared once a
     /// process has started, because the volumes may then have writes that are in no save.
     #[doc(hidden)]
     pub fn starting_checkpoint(&self, replica: ReplicaId) -> Option<Checkpoint> {

@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::Rejection,
-    model::{Agent, AgentId, AgentSpec, Checkpoint, Generation, PastSpec, ReplicaId, Revision},
+    model::{
+        Agent, AgentId, AgentSpec, Checkpoint, EventType, Generation, PastSpec, ReplicaId, Revision, Subject,
+        text::NOT_RESTORED,
+    },
     state::State,
 };
 
@@ -171,10 +174,17 @@ impl State {
 
     /// Carries out the pending restore of a replica whose epoch begins. The new version supersedes any directory in a container.
     pub(super) fn restore_checkpoint(&mut self, replica: ReplicaId) {
-        if let Some(wanted) = self.take_restore(replica) {
-            let from = if self.is_v4() { wanted.version } else { 0 };
-            let content = self.content_of(replica, wanted.version);
-            self.add_copy(replica, (0, from), wanted.blob, content);
+        let Some(wanted) = self.take_restore(replica) else {
+            return;
+        };
+        // The last save has failed. A runner sets a directory aside, but overwrites volumes, which have the only copy of those writes.
+        if self.has_unsaved_volumes(replica) {
+            let name = self.agent(replica.agent).map(|agent| agent.spec.name.clone());
+            let reason = format!("replica {} {NOT_RESTORED}", replica.ordinal);
+            return self.tell_of(Subject::Agent(replica.agent), name, (EventType::Failed, reason));
         }
+        let from = if self.is_v4() { wanted.version } else { 0 };
+        let content = self.content_of(replica, wanted.version);
+        self.add_copy(replica, (0, from), wanted.blob, content);
     }
 }

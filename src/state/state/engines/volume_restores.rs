@@ -46,6 +46,14 @@ impl State {
         )))
     }
 
+    /// Whether a replica that has no process has left writes in its saved volumes that are in no save.
+    pub(in crate::state) fn has_unsaved_volumes(&self, replica: ReplicaId) -> bool {
+        self.open_directory_of(replica).is_some()
+            && self
+                .agent(replica.agent)
+                .is_some_and(|agent| self.has_saved_volumes(agent))
+    }
+
     /// Rejects an upload for an agent with saved volumes. A runner restores volumes only from a save.
     pub(in crate::state) fn check_no_saved_volumes(&self, agent: &Agent) -> Result<(), Rejection> {
         match self.has_saved_volumes(agent) {

@@ -21,7 +21,7 @@ struct Case {
     values: [Value; 2],
     /// The fields of agent 1, `shop-web`, which the team deploys.
     fields: Value,
-    /// What else happens while it is allowed.
+    /// Further steps, which run while the use is allowed.
     prepare: fn(&mut StateFixture),
     has_effect: fn(&mut StateFixture) -> bool,
 }
