@@ -1,0 +1,157 @@
+"""Runs the commands of the README and of the first guide, and compares their output with what the pages show.
+
+`QUORATE_PROGRAM` names the binary, and `QUORATE_PORT` the first of 23 free ports, which replaces the pages' 7400.
+The lines below a `$ ` command must appear in its output, in that order. `…` matches any text.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from dataclasses import dataclass, field
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PORT = int(os.environ.get("QUORATE_PORT", "7400"))
+
+# In seconds. It only ends a hang.
+TIMEOUT = 600
+
+
+@dataclass
+class Step:
+    command: str
+    shown: list[str] = field(default_factory=list)
+
+
+def steps(page):
+    """Returns the `$ ` commands of a page's console blocks. A prompt such as `m1$ ` belongs to another machine."""
+    found = []
+    for block in re.findall(r"^```console\n(\$ .*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL):
+        for line in block.splitlines():
+            if line.startswith("$ "):
+                found.append(Step(line[2:]))
+            else:
+                found[-1].shown.append(line)
+    return found
+
+
+def with_own_ports(text):
+    return re.sub(r"(?<=:)74\d\d\b", lambda port: str(int(port[0]) - 7400 + PORT), text)
+
+
+def shows(output, shown):
+    """Whether the output has the shown lines in their order. The widths of columns do not matter."""
+    lines = (" ".join(line.split()) for line in output.splitlines())
+    patterns = (".*".join(map(re.escape, " ".join(with_own_ports(line).split()).split("…"))) for line in shown)
+    return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
+
+
+class Reader(unittest.TestCase):
+    """Types commands in a directory that has the repository's examples."""
+
+    def setUp(self):
+        program = shutil.which(os.environ.get("QUORATE_PROGRAM", "quorate"))
+        self.assertTrue(program, "put `quorate` on the PATH, or name it in QUORATE_PROGRAM")
+        self.program = os.path.abspath(program)
+        self.home = Path(tempfile.mkdtemp(prefix="quorate-manual-"))
+        self.addCleanup(shutil.rmtree, self.home)
+        shutil.copytree(ROOT / "examples/guestbook", self.home / "examples/guestbook")
+        self.bin = self.home / "bin"
+        self.bin.mkdir()
+        # The default timeout of a request is too short for a busy machine.
+        self.install("quorate", self.program, "--timeout=60s")
+        if not shutil.which("curl"):
+            self.install("curl", sys.executable, str(Path(__file__).with_name("curl.py")))
+        # No login to another cluster, and no proxy.
+        self.env = {"HOME": str(self.home), "PATH": f"{self.bin}:{os.environ['PATH']}"}
+        self.dev = None
+
+    def install(self, name, *command):
+        (self.bin / name).write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+        (self.bin / name).chmod(0o755)
+
+    def follow(self, page):
+        for step in page:
+            if step.command.startswith("make "):
+                self.assert_make_has(step.command.split()[1])
+            elif step.command.startswith("quorate dev"):
+                self.start(step)
+            else:
+                self.type(step)
+
+    def assert_make_has(self, target):
+        self.assertTrue(re.search(rf"^{target}:", (ROOT / "Makefile").read_text(), re.MULTILINE), f"make {target}")
+
+    def start(self, step):
+        # Other tests have containers on this machine's Docker Engine.
+        line = [self.program, *shlex.split(step.command, comments=True)[1:], "--no-adopt", "--port", str(PORT)]
+        with open(self.home / "dev.log", "wb") as log:
+            self.dev = subprocess.Popen(line, cwd=self.home, env=self.env, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.addCleanup(self.stop)
+        ready = self.dev.stdout.readline()
+        self.assertTrue(ready and shows(ready, step.shown), ready + (self.home / "dev.log").read_text())
+
+    def stop(self):
+        self.dev.send_signal(signal.SIGINT)
+        try:
+            self.dev.communicate(timeout=TIMEOUT)
+        finally:
+            self.dev.kill()
+        self.assertEqual(self.dev.returncode, 0)
+        # An ordinary user cannot remove read-only directories.
+        self.assertEqual(self.shell("find quorate-dev -type d ! -perm -u+w").stdout, "")
+
+    def shell(self, command):
+        """Runs a command line, and keeps the variables that it sets for the next one."""
+        script = f"[ ! -e .variables ] || . ./.variables\nset -ae\n{with_own_ports(command)}\nexport -p > .variables"
+        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        return subprocess.run(
+            ["sh", "-c", script], cwd=self.home, env=self.env, text=True, timeout=TIMEOUT, check=False, **streams
+        )
+
+    def type(self, step):
+        deadline = time.monotonic() + TIMEOUT
+        done = self.shell(step.command)
+        # The page's number of retries is for an idle machine. Only failures are repeated, and never a wrong answer.
+        while done.returncode != 0 and " --retry " in step.command and time.monotonic() < deadline:
+            time.sleep(1)
+            done = self.shell(step.command)
+        if done.returncode != 0 or not shows(done.stdout, step.shown):
+            shown = "\n".join(step.shown)
+            events = self.shell("quorate events").stdout
+            self.fail(f"$ {step.command}\n{done.stdout}--- exit code {done.returncode}; the page shows:\n{shown}\n---\n{events}")
+
+    def assert_failed_over(self):
+        """Checks that the page's `kill` moved the guest book. A runner that is restarted in time would keep it."""
+        self.type(Step("quorate agent get visits -o 'jsonpath=$.replicas[0].went_back.sync'", ["true"]))
+
+
+class Readme(Reader):
+    def test_the_example_survives_its_machine(self):
+        self.follow(steps("README.md"))
+        self.assert_failed_over()
+
+    def test_the_commands_of_the_parts(self):
+        example = steps("README.md")
+        deploy = next(index for index, step in enumerate(example) if step.command.startswith("quorate deploy"))
+        self.follow(example[: deploy + 1])
+        section = (ROOT / "README.md").read_text().split("\n## The parts\n")[1].split("\n## ")[0]
+        commands = re.findall(r"\| `([^`]+)` \|$", section, re.MULTILINE)
+        self.assertEqual(len(commands), 8, commands)
+        # The system tests cover Docker and Redis.
+        self.follow(Step(command) for command in commands if not command.startswith(("docker ", "redis-cli ")))
+
+
+class GettingStarted(Reader):
+    def test_the_guide_works_as_written(self):
+        *guide, cleanup = steps("docs/getting-started.md")
+        self.follow(guide)
+        self.assert_failed_over()
+        self.follow([cleanup])
