@@ -6,6 +6,8 @@ from api import ClusterTest
 from managers import until
 from team import Team
 
+from quorate import Client
+
 PROJECT = """
 [[agents]]
 name = "worker"
@@ -135,3 +137,13 @@ class Names(ClusterTest):
                 [event["to"], event["short_to"], event["json"]], [f"topic:{team.name}.news.today", "topic:news.today", {"n": 1}]
             )
             self.assertEqual(left["topics"], [])
+
+    def test_a_job_without_the_prefix_is_not_run_again_by_the_same_spec(self) -> None:
+        team, spec = self.teams[0], {"name": "once", "kind": "job", "command": "true"}
+        # Release 0.3 deployed it like this.
+        team.api.call("POST", "agents", spec | {"name": "staging-once"})
+        (file := self.cluster.home / "once.json").write_text(json.dumps(spec))
+        team.ok("apply", "-f", file)
+        with Client(self.cluster.endpoints, token=team.api.token, ca=self.cluster.ca, namespace=team.name) as client:
+            client.deploy(spec)
+        self.assertEqual(team.api.get("agents/staging-once")["generation"], 1)

@@ -17,7 +17,7 @@ from ._errors import Forbidden, NotFound, OutcomeUnknown, QuorateError, RolloutF
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
-from ._namespace import AGENT_ID, Prefix
+from ._namespace import AGENT_ID, INPUT_PREFIX, Prefix
 from ._saves import Restore, download_file
 from ._stream import Stream
 from ._threads import pause
@@ -180,7 +180,7 @@ class Client(Sender):
             return deploy_project(self._transport, self._prefix.namespace, spec, wait, command, options, program)
         if command or options or program:
             raise ValueError("`command`, `options` and `program` apply only to the path of a project: set the spec's fields")
-        spec = self._prefix.spec(spec)
+        spec = self._unchanged_job(self._prefix.spec(spec))
         name, deadline = spec["name"], time.monotonic() + wait
         # A dry run fills in the defaults. A read after the change might show another client's spec already.
         wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
@@ -218,6 +218,17 @@ class Client(Sender):
             return True
         except Forbidden:
             return False
+
+    def _unchanged_job(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Leaves the prefix out of a job that an earlier release deployed without it. The variable alone would run the job again."""
+        if spec.get("kind") != "job" or not self._prefix.namespace:
+            return spec
+        without = {**spec, "env": {name: value for name, value in spec["env"].items() if name != INPUT_PREFIX}}
+        with suppress(NotFound):
+            current = self.api("GET", f"agents/{segment(spec['name'])}")["spec"]
+            if current == self._put_agent(without, dry_run=True)["agent"]["spec"]:
+                return without
+        return spec
 
     def _put_agent(self, spec: Mapping[str, Any], **query: object) -> Any:
         path = f"agents/{segment(spec['name'])}"

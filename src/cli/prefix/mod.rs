@@ -2,7 +2,7 @@
 //!
 //! Adding the prefix is idempotent. The Python package has the same rule in `_namespace.py`.
 
-mod spec;
+pub(crate) mod spec;
 
 use std::{fmt::Display, str::FromStr};
 

@@ -6,7 +6,10 @@
 use serde_json::{Value, json};
 
 use super::{Prefix, Rule};
-use crate::{model::ContainerSpec, terminal::error::CliError};
+use crate::{
+    model::{AgentSpec, ContainerSpec},
+    terminal::error::CliError,
+};
 
 /// Tells the runner the prefix, so that the program can use its names without it: for files, and in the local API.
 const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
@@ -29,6 +32,18 @@ const OF_SPEC: [(&str, Rule); 12] = [
 
 /// The same for `container`. Its aliases and host names stay, because programs connect to them.
 const OF_CONTAINER: [&str; 3] = ["project", "secrets.*", "networks.*"];
+
+/// Leaves the prefix out of a job that an earlier release deployed without it, unless its process changes anyway. The variable alone
+/// would run a finished job again.
+pub(crate) fn keep_job_unchanged(spec: &mut AgentSpec, current: &AgentSpec) {
+    if spec.is_job() && !current.env.contains_key(INPUT_PREFIX) {
+        let mut without = spec.clone();
+        without.env.remove(INPUT_PREFIX);
+        if without.runs_as(current) {
+            *spec = without;
+        }
+    }
+}
 
 impl Prefix {
     /// Records the prefix in the defaults of a whole spec. An update of some fields does not, because that would restart the agent.

@@ -20,6 +20,7 @@ use crate::{
         AgentSpec, Name, Revision,
         unknown::{StandIns, restore},
     },
+    prefix::spec::keep_job_unchanged,
 };
 
 /// How often an update is retried on an agent that changed between the read and the write.
@@ -45,6 +46,7 @@ impl Replacement {
         };
         let mut spec = spec.clone();
         spec.inherit_files(&agent.spec);
+        keep_job_unchanged(&mut spec, &agent.spec);
         let (current, mut wanted) = (sent["spec"].take(), json!(spec));
         restore(&json!(agent.spec), &current, &mut wanted, StandIns::Literal);
         digest::resolve(client, &spec.name, &current, &mut wanted).await?;

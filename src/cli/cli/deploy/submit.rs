@@ -10,6 +10,7 @@ use crate::{
         AgentSpec, Bundles, Generation, Labels, Name, Revision,
         unknown::{StandIns, restore},
     },
+    prefix::spec::keep_job_unchanged,
     project::{
         directory::git::DIRTY,
         drafts::{Draft, SOURCE_LABEL},
@@ -95,6 +96,7 @@ async fn create(client: &Client, spec: &AgentSpec) -> Result<Submitted, ClientEr
 pub(super) fn successor(draft: &Draft, agent: &AgentView) -> AgentSpec {
     let mut spec = draft.spec.clone();
     spec.inherit_files(&agent.spec);
+    keep_job_unchanged(&mut spec, &agent.spec);
     // The maximum of an autoscaled agent is not a number of replicas to keep.
     if !draft.sets_replicas && spec.autoscale.is_some() == agent.spec.autoscale.is_some() {
         spec.replicas = agent

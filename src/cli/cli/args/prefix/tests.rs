@@ -235,6 +235,25 @@ fn a_whole_spec_records_the_prefix_and_an_update_does_not() {
 }
 
 #[test]
+fn the_prefix_alone_does_not_run_a_job_of_an_earlier_release_again() {
+    for (kind, command, is_added) in [
+        ("job", "true", false),
+        ("job", "false", true),
+        ("service", "true", true),
+    ] {
+        let fields = Fields::of(
+            json!({"name": "web", "kind": kind, "command": "true"}),
+            "a test".into(),
+        );
+        let mut spec = fields.unwrap().prefixed(&staging()).named(None).unwrap();
+        let current = json!({"name": "staging-web", "kind": kind, "command": command});
+        let current = Fields::of(current, "a test".into()).unwrap().named(None).unwrap();
+        crate::prefix::spec::keep_job_unchanged(&mut spec, &current);
+        assert_eq!(!spec.env.is_empty(), is_added, "{kind} {command}");
+    }
+}
+
+#[test]
 fn references_in_a_document_get_the_prefix_and_host_names_stay() {
     let document = |start: &str| -> Value {
         let name = format!("{start}x");
