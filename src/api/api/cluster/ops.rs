@@ -75,7 +75,7 @@ pub(super) async fn readyz(State(app): State<App>, _: Request) -> Response {
 
 /// Get metrics in the Prometheus text format
 ///
-/// Needs no token. The label `agent` has an agent's name if the request has a token for the whole cluster, and otherwise its id.
+/// Needs no token. The label `agent` has an agent's name if the request has a token for the whole cluster, and otherwise an alias.
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]

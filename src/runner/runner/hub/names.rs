@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::{
     http::{IntoResponse, Json, Problem, Request, Response, messages::HubVerb, path::name_in},
     model::{
-        AgentSpec, InputKey, Name, NamespaceName,
+        AgentId, AgentSpec, InputKey, Name, NamespaceName,
         hub::{
             Address, CLUSTER_TOKEN, Delivery, HubCall, HubResponse, MAX_SUBSCRIPTIONS, MessageView,
             TopicPattern,
@@ -99,7 +99,8 @@ impl Names {
     pub(in crate::runner) fn resolve_callee(&self, request: &mut Request<()>) -> Result<(), Problem> {
         let given: Name = name_in(request.uri(), proxy::PATH)?;
         let full = self.prefixed::<Name>(&given, '-');
-        let Some(full) = full.filter(|_| !self.spec.may_call(&given)) else {
+        let Some(full) = full.filter(|_| !self.spec.may_call(&given) && given.parse::<AgentId>().is_err())
+        else {
             return Ok(());
         };
         let target = request.uri().path_and_query().map_or("", |all| all.as_str());
@@ -309,6 +310,7 @@ mod tests {
             ("%74ools?a=%2F", "staging-tools?a=%2F"),
             ("tools", "staging-tools"),
             ("billing/x", "billing/x"),
+            (&AgentId(7).to_string(), &AgentId(7).to_string()),
         ] {
             let mut request = Request::new(());
             *request.uri_mut() = format!("/v1/agents/{given}").parse().unwrap();

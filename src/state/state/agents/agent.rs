@@ -26,6 +26,9 @@ impl State {
                 if *desired == Desired::Running {
                     self.not_covered(&known)?;
                     self.check_job_start(&known)?;
+                } else if (known.desired, *desired) == (Desired::Stopped, Desired::Paused) {
+                    // A paused job holds its part of the quota again, so resuming it is not checked.
+                    self.check_job_start(&known)?;
                 }
                 self.set_desired(&known, *desired)
             }

@@ -24,8 +24,9 @@ use crate::{
 type Verdict = Result<(), Rejection>;
 
 fn cluster_wide() -> Verdict {
+    // The text is stored under idempotency keys, so managers of all versions must produce the same one.
     Err(Rejection::Forbidden(
-        "this operation affects the whole cluster, and the token is limited to namespaces: ask an admin, or use a token without `--namespace`"
+        "this operation affects the whole cluster, and the token is limited to namespaces: use a token without `--namespace`"
             .into(),
     ))
 }

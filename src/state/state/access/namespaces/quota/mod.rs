@@ -148,8 +148,9 @@ impl State {
         let is_release = self.is_v4() && is_one_off(job) && job.replicas == 1;
         let name = job.name.strip_suffix(RELEASE_SUFFIX).filter(|_| is_release);
         let lender = name.and_then(|name| self.agent_named(name));
-        // A job lends nothing, or each borrower could lend again.
-        let lender = lender.filter(|agent| !is_one_off(&agent.spec));
+        // A borrower lends nothing, also if it was changed to a service. Otherwise the same room could be lent again and again.
+        let lender =
+            lender.filter(|agent| !is_one_off(&agent.spec) && !agent.spec.name.ends_with(RELEASE_SUFFIX));
         lender.map(|agent| usage_of(&agent.spec)).unwrap_or_default()
     }
 }

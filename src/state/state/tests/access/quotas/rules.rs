@@ -152,6 +152,17 @@ fn a_team_without_a_quota_leaves_the_room_within_the_quotas_of_others() {
 }
 
 #[test]
+fn the_last_checkpoint_of_a_process_may_take_reserved_room() {
+    let mut bench = running();
+    bench
+        .put_namespace("bank", json!({"quota": {"blob_bytes": 10 * BLOCK}}))
+        .unwrap();
+    assert_rejected(checkpoint(&mut bench, 1, 1), "not reserved");
+    bench.apply(desiring(1, Desired::Stopped)).unwrap();
+    checkpoint(&mut bench, 1, 1).unwrap();
+}
+
+#[test]
 fn the_messages_of_a_team_without_a_quota_leave_room_for_the_quotas_of_others() {
     let mut bench = running();
     let spec = json!({"quota": {"mailbox_bytes": MAX_HUB_BYTES / 4 * 3}});
@@ -221,7 +232,9 @@ fn a_finished_job_holds_no_quota_and_needs_room_to_run_again() {
     }
     bench.apply_each([desiring(2, Desired::Stopped), desiring(1, Desired::Running)]);
     assert_eq!(usage(&bench).agents, 1);
-    assert_rejected(bench.apply(desiring(2, Desired::Running)), "quota `agents`");
+    for desired in [Desired::Running, Desired::Paused] {
+        assert_rejected(bench.apply(desiring(2, desired)), "quota `agents`");
+    }
 }
 
 #[test]
@@ -246,6 +259,10 @@ fn a_release_job_borrows_the_room_of_its_agent() {
     }
     // A release that has failed stays for its log, and the next deployment runs it again.
     bench.apply_each([desiring(2, Desired::Stopped), desiring(2, Desired::Running)]);
+    let service = json!({"resources": {"memory_bytes": 500}});
+    bench.apply(updating(2, "shop-web-release", service)).unwrap();
+    let again = deploying(3, "shop-web-release-release", job(1));
+    assert_rejected(bench.apply(again), "quota `agents`");
 }
 
 #[test]
