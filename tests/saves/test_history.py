@@ -52,7 +52,9 @@ class History(unittest.TestCase):
 
         epoch = self.client.agent("notes")["epoch"]
         oldest = self.client.saves("notes")[0]["version"]
-        self.assertIn(f"the nearest is version {oldest} of ", self.fails("restore", "notes", "--to", "2d ago"))
+        too_early = self.fails("restore", "notes", "--to", "2d ago")
+        self.assertIn(f"the nearest is version {oldest} of ", too_early)
+        self.assertIn("`quorate agent checkpoint ls", too_early)
         self.assertIn("`10m ago`", self.fails("restore", "notes", "--to", "yesterday"))
         for command in (["restore", "notes", "--to", str(good["version"])], ["files", "notes"]):
             self.assertIn("(forbidden)", self.fails(*command, token=self.cluster.token("viewer")))
@@ -106,3 +108,13 @@ class History(unittest.TestCase):
 
         said = self.cluster.cli("agent", "restore", "store", "--to", str(save["version"]))
         self.assertIn("is not running; its next start will be from", said)
+
+    def test_a_listing_continues_after_its_save_is_gone(self) -> None:
+        self.cluster.deploy("paged", command="sleep", args=["3600"], checkpoint={"directory": True})
+        self.run_in("paged", "cd $QUORATE_STATE_DIR; touch a b")
+        self.last_save("paged")
+        until("the replica has ended", lambda: not self.client.agent("paged")["replicas"][0]["placement"])
+        first = self.client.api("GET", "agents/paged/files", limit=1)
+        self.cluster.cli("agent", "checkpoint", "rm", "paged", str(first["version"]), "--yes")
+        second = self.client.api("GET", "agents/paged/files", limit=1, **{"continue": first["continue"]})
+        self.assertEqual([page["items"][0]["path"] for page in (first, second)], ["a", "b"])

@@ -48,11 +48,18 @@ impl Blobs {
         }
     }
 
-    /// Proposes to give up some of the saves that only a history retains, if there are any.
+    /// Proposes to give up saves that only a history retains, if the disk or a quota needs their room.
     async fn trim_history(&self) {
-        let state = self.consensus.state();
-        let is_due = blocking(move || Ok(state.has_spare_history())).await;
-        let trim = SaveCommand::TrimHistory { bytes: HISTORY_STEP }.into();
+        let (state, quota) = (self.consensus.state(), self.quota);
+        let bytes = if self.has_disk_space(HISTORY_MARGIN) {
+            0
+        } else {
+            HISTORY_STEP
+        };
+        let is_due =
+            blocking(move || Ok(bytes > 0 && state.has_spare_history() || state.must_trim_history(quota)))
+                .await;
+        let trim = SaveCommand::TrimHistory { bytes, quota }.into();
         if is_due.unwrap_or(false)
             && let Err(error) = self.consensus.propose(Principal::Manager, None, trim).await
         {
@@ -70,9 +77,7 @@ impl Blobs {
             if is_short.unwrap_or(false) || !self.has_disk_space(0) {
                 self.evict_bundles().await;
             }
-            if !self.has_disk_space(HISTORY_MARGIN) {
-                self.trim_history().await;
-            }
+            self.trim_history().await;
             sleep(pause).await;
         }
     }

@@ -6,24 +6,31 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use futures::StreamExt;
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 
 use super::{
     StoredSave,
-    files::{Content, OpenSave},
+    files::{Content, Listing, OpenSave},
 };
 use crate::{
     blobs::Blobs,
     http::Problem,
-    model::{BlobId, ReplicaId, Revision, digest::Digest, save::Segment},
+    model::{AgentId, BlobId, ReplicaId, Revision, digest::Digest, save::Segment},
     task::{run_blocking, spawn_boxed},
 };
 
 /// Downloads at a time. Each holds its tree in memory.
 const AT_ONCE: usize = 4;
+
+/// How long a listing stays in memory after the request for one of its pages.
+const LISTING_KEPT: Duration = Duration::from_secs(30);
 
 const CACHED_DIGESTS: usize = 1024;
 
@@ -37,6 +44,8 @@ pub struct Downloads {
     /// One archive is hashed at a time.
     hashing: Arc<Semaphore>,
     digests: Mutex<VecDeque<(SaveId, BlobId)>>,
+    /// The listings that have more pages, each with the time of its last use, newest first.
+    listings: Mutex<VecDeque<(Arc<Listing>, Instant)>>,
 }
 
 impl Default for Downloads {
@@ -45,6 +54,7 @@ impl Default for Downloads {
             places: Arc::new(Semaphore::new(AT_ONCE)),
             hashing: Arc::new(Semaphore::new(1)),
             digests: Mutex::default(),
+            listings: Mutex::default(),
         }
     }
 }
@@ -70,6 +80,33 @@ impl Downloads {
     pub async fn open(&self, blobs: &Arc<Blobs>, segments: Vec<Segment>) -> Result<OpenSave, Problem> {
         let source = StoredSave::open(blobs, segments);
         OpenSave::load(source, self.places.clone().acquire_owned().await.ok()).await
+    }
+
+    /// Keeps a listing for its next page. Loading a large tree takes long, and a busy replica's save is soon replaced.
+    pub fn keep_listing(self: &Arc<Self>, listing: Arc<Listing>) {
+        let mut listings = self.listings();
+        listings.retain(|(kept, _)| !Arc::ptr_eq(kept, &listing));
+        listings.truncate(AT_ONCE - 1);
+        listings.push_front((listing, Instant::now()));
+        let downloads = self.clone();
+        spawn_boxed(async move {
+            sleep(LISTING_KEPT).await;
+            downloads
+                .listings()
+                .retain(|(_, used)| used.elapsed() < LISTING_KEPT);
+        });
+    }
+
+    /// The listing of a save, if it was kept. A version is unique within its agent.
+    pub fn kept_listing(&self, agent: AgentId, version: Revision) -> Option<Arc<Listing>> {
+        let listings = self.listings();
+        let mut all = listings.iter().map(|(listing, _)| listing);
+        all.find(|one| (one.replica.agent, one.version) == (agent, version))
+            .cloned()
+    }
+
+    fn listings(&self) -> MutexGuard<'_, VecDeque<(Arc<Listing>, Instant)>> {
+        self.listings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The SHA-256 of a save's archive, if it has been computed recently.

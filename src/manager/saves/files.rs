@@ -1,7 +1,7 @@
 //! Lists the entries of a save, and streams its archive, one of its directories or one of its files.
 
 use std::{
-    io,
+    fmt, io,
     ops::Range,
     path::{Component, Path, PathBuf},
     time::Duration,
@@ -20,7 +20,7 @@ use tokio::{
 use super::StoredSave;
 use crate::{
     http::{Code, Problem},
-    model::{Timestamp, error_chain, save::SavedFile},
+    model::{ReplicaId, Revision, Timestamp, error_chain, save::SavedFile},
     save_format::{Catalog, Entry, Export, Tree},
     task::spawn_boxed,
 };
@@ -60,25 +60,19 @@ impl OpenSave {
         })
     }
 
-    /// The entry that a user's path names: as it is, or else beside the code. An empty path is the whole save.
+    /// The entry that a user's path names. See [`Listing::find`].
     pub fn find(&self, path: &str) -> Option<PathBuf> {
-        let parts = Path::new(path).components();
-        let path: PathBuf = parts
-            .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
-            .collect();
-        let beside_code = Path::new(CODE_DIR).join(&path);
-        let exists = |path: &PathBuf| path.as_os_str().is_empty() || self.tree.get(path).is_some();
-        [path, beside_code].into_iter().find(exists)
+        find(&self.tree, path)
     }
 
-    /// The `page` of the entries at and below `root`, with the number and the size of all of them. Blocks.
-    pub fn list(&self, root: &Path, page: Range<usize>) -> (Vec<SavedFile>, usize, u64) {
-        let (mut listed, mut count, mut bytes) = (Vec::new(), 0, 0);
-        for (path, entry) in self.tree.entries().filter(|(path, _)| path.starts_with(root)) {
-            listed.extend(page.contains(&count).then(|| describe(path, entry)));
-            (count, bytes) = (count + 1, bytes + entry.size());
+    /// Keeps only the tree, and frees the download's place.
+    pub fn into_listing(self, replica: ReplicaId, version: Revision, saved_at: Option<Timestamp>) -> Listing {
+        Listing {
+            replica,
+            version,
+            saved_at,
+            tree: self.tree,
         }
-        (listed, count, bytes)
     }
 
     pub(super) fn archive(self, offset: u64) -> Content {
@@ -131,6 +125,47 @@ impl OpenSave {
         });
         stream::poll_fn(move |context| parts.poll_recv(context)).boxed()
     }
+}
+
+/// The entries of a save, without their data.
+pub struct Listing {
+    pub replica: ReplicaId,
+    pub version: Revision,
+    pub saved_at: Option<Timestamp>,
+    tree: Tree,
+}
+
+impl fmt::Debug for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Listing({}, {})", self.replica, self.version)
+    }
+}
+
+impl Listing {
+    /// The entry that a user's path names: as it is, or else beside the code. An empty path is the whole save.
+    pub fn find(&self, path: &str) -> Option<PathBuf> {
+        find(&self.tree, path)
+    }
+
+    /// The `page` of the entries at and below `root`, with the number and the size of all of them. Blocks.
+    pub fn page(&self, root: &Path, page: Range<usize>) -> (Vec<SavedFile>, usize, u64) {
+        let (mut listed, mut count, mut bytes) = (Vec::new(), 0, 0);
+        for (path, entry) in self.tree.entries().filter(|(path, _)| path.starts_with(root)) {
+            listed.extend(page.contains(&count).then(|| describe(path, entry)));
+            (count, bytes) = (count + 1, bytes + entry.size());
+        }
+        (listed, count, bytes)
+    }
+}
+
+fn find(tree: &Tree, path: &str) -> Option<PathBuf> {
+    let parts = Path::new(path).components();
+    let path: PathBuf = parts
+        .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
+        .collect();
+    let beside_code = Path::new(CODE_DIR).join(&path);
+    let exists = |path: &PathBuf| path.as_os_str().is_empty() || tree.get(path).is_some();
+    [path, beside_code].into_iter().find(exists)
 }
 
 fn describe(path: &Path, entry: &Entry) -> SavedFile {

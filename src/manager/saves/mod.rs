@@ -17,4 +17,9 @@ mod source;
 mod upload;
 
 pub(crate) use self::{batch::Batcher, source::StoredSave};
-pub use self::{download::Downloads, files::OpenSave, fold::fold_forever, upload::Uploads};
+pub use self::{
+    download::Downloads,
+    files::{Listing, OpenSave},
+    fold::fold_forever,
+    upload::Uploads,
+};

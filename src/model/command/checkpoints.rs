@@ -119,8 +119,9 @@ pub enum SaveCommand {
     },
     /// Releases the staged chunks of an abandoned save, which take the room of the next one.
     Unstage { replica: ReplicaId, writer: Writer },
-    /// Gives up this many bytes of history, because a manager's disk is nearly full.
-    TrimHistory { bytes: u64 },
+    /// Gives up the history that a quota needs, and at least `bytes` of it for a manager whose disk is nearly full. `quota` is
+    /// that manager's `blobs.quota`.
+    TrimHistory { bytes: u64, quota: u64 },
 }
 
 /// One save in [`SaveCommand::Put`].

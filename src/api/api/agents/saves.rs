@@ -1,6 +1,6 @@
 //! `/api/v1/agents/{name}/restore` and `…/files`: going back to a save, and reading its files. Viewers may do neither.
 
-use std::{path::PathBuf, time::SystemTime};
+use std::{sync::Arc, time::SystemTime};
 
 use axum::{
     extract::{Request, State},
@@ -26,7 +26,6 @@ use crate::{
         save::{SaveChoice, Segment},
         text::sanitize,
     },
-    saves::OpenSave,
     security::Action,
     state,
     task::run_blocking,
@@ -146,19 +145,12 @@ impl Chosen {
             segments: state.save_segments(replica, version).ok_or_else(is_whole)?,
         })
     }
+}
 
-    /// Opens the save, and finds the request's `path` in it.
-    async fn open(&self, app: &App, params: &Params) -> Result<(OpenSave, PathBuf), Problem> {
-        let save = app.0.downloads.open(app.blobs(), self.segments.clone()).await?;
-        let path = params.get("path").unwrap_or_default();
-        let root = save.find(path).ok_or_else(|| {
-            let (version, path) = (self.version, sanitize(path, 200));
-            let detail =
-                format!("save {version} has no file `{path}`: list its files with `quorate agent files`");
-            Problem::new(Code::NotFound, detail)
-        })?;
-        Ok((save, root))
-    }
+fn no_file(version: Revision, path: &str) -> Problem {
+    let path = sanitize(path, 200);
+    let detail = format!("save {version} has no file `{path}`: list its files with `quorate agent files`");
+    Problem::new(Code::NotFound, detail)
 }
 
 fn interrupted(error: impl std::fmt::Display) -> Problem {
@@ -185,20 +177,32 @@ pub(super) async fn list(State(app): State<App>, request: Request) -> Result<Res
     let (paging, view) = (Paging::of(&params)?, app.view(&params).await?);
     let position = paging.after::<Position>()?;
     let agent = resource::named::<Agent>(&view, &name)?.id;
-    let chosen = Chosen::of(&view.state, agent, &params, position.map(|one| one.version))?;
-    let (save, root) = chosen.open(&app, &params).await?;
+    let (downloads, pinned) = (&app.0.downloads, position.map(|one| one.version));
+    let listing = match pinned.and_then(|version| downloads.kept_listing(agent, version)) {
+        Some(listing) => listing,
+        None => {
+            let chosen = Chosen::of(&view.state, agent, &params, pinned)?;
+            let save = downloads.open(app.blobs(), chosen.segments).await?;
+            Arc::new(save.into_listing(chosen.replica, chosen.version, chosen.saved_at))
+        }
+    };
+    let path = params.get("path").unwrap_or_default();
+    let root = listing.find(path).ok_or_else(|| no_file(listing.version, path))?;
     let start = position.map_or(0, |one| one.entries);
-    let end = start.saturating_add(paging.limit);
-    let (items, count, bytes) = run_blocking(move || save.list(&root, start..end))
+    let (end, shared) = (start.saturating_add(paging.limit), listing.clone());
+    let (items, count, bytes) = run_blocking(move || shared.page(&root, start..end))
         .await
         .map_err(interrupted)?;
+    if end < count {
+        downloads.keep_listing(listing.clone());
+    }
     Ok(view.json(&SavedFiles {
-        replica: chosen.replica.ordinal,
-        version: chosen.version,
-        saved_at: chosen.saved_at,
+        replica: listing.replica.ordinal,
+        version: listing.version,
+        saved_at: listing.saved_at,
         bytes,
         items,
-        next: (end < count).then(|| write_continue(&format!("{}.{end}", chosen.version))),
+        next: (end < count).then(|| write_continue(&format!("{}.{end}", listing.version))),
     }))
 }
 
@@ -243,7 +247,9 @@ pub(super) async fn download(State(app): State<App>, request: Request) -> Result
     let view = app.view(&params).await?;
     let agent = resource::named::<Agent>(&view, &name)?.id;
     let chosen = Chosen::of(&view.state, agent, &params, None)?;
-    let (save, root) = chosen.open(&app, &params).await?;
+    let save = app.0.downloads.open(app.blobs(), chosen.segments).await?;
+    let path = params.get("path").unwrap_or_default();
+    let root = save.find(path).ok_or_else(|| no_file(chosen.version, path))?;
     let (size, content) = run_blocking(move || save.extract(root, offset))
         .await
         .map_err(interrupted)?;

@@ -256,7 +256,16 @@ impl State {
         if spec.sync != current.sync {
             Arc::make_mut(&mut spec).sync = current.sync;
         }
-        with_files_of(current, spec)
+        let mut spec = with_files_of(current, spec);
+        // Nor does it end the history, which the next save would delete just when it is needed.
+        if current.has_history()
+            && spec.has_saves()
+            && !spec.has_history()
+            && let Some(policy) = &mut Arc::make_mut(&mut spec).checkpoint
+        {
+            policy.history = Some(true);
+        }
+        spec
     }
 }
 

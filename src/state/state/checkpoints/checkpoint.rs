@@ -153,6 +153,7 @@ impl State {
         let replaced = self.checkpoint(replica).filter(|_| restored_from != 0);
         kept.extend(replaced.filter(|one| kept.last() != Some(one)));
         let kept = kept.into_iter().chain([saved]).collect();
+        self.supersede_latest(replica, saved.at);
         self.change_blobs_of(replica, |state| {
             match content {
                 Content::Blob => {}
@@ -221,7 +222,10 @@ impl State {
             return Ok(());
         }
         if self.fits_without_history(total, quota) {
-            return self.check_unreserved(self.agent_name(replica), blob.weight() - freed, quota);
+            return match self.is_last_save(replica) {
+                true => Ok(()),
+                false => self.check_unreserved(self.agent_name(replica), blob.weight() - freed, quota),
+            };
         }
         Err(over_quota(self.quota_sizes(total, quota)))
     }

@@ -6,7 +6,12 @@
 //!
 //! The history only uses spare room. A write is admitted if it fits without the history, which is then given up.
 
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::{
     model::{AgentSpec, Checkpoint, CheckpointPolicy, ReplicaId, Revision, Timestamp, save::Segment},
@@ -41,10 +46,11 @@ fn spans_boundary(from: Timestamp, until: Timestamp, now: Timestamp) -> bool {
     })
 }
 
-/// The usage above which the history is given up. It is below the 80 % that raise a warning.
-fn spare_limit(quota: u64) -> u64 {
-    quota / 4 * 3
-}
+/// The percentage of a quota above which the history is given up. It is below the 80 % that raise a warning.
+const TRIM_ABOVE: u64 = 75;
+
+/// The percentage at which a trim ends. A trim reads all histories, so it leaves room for many saves before the next one.
+const TRIM_TO: u64 = 65;
 
 impl State {
     /// Completes a spec that omits `checkpoint.keep`. Before version 4, the result is what older managers decode.
@@ -61,6 +67,33 @@ impl State {
             spec.complete_history(self.is_v4());
         }
         spec
+    }
+
+    /// Records that another checkpoint follows a replica's latest one. Later, that tells an idle time from saves that were dropped.
+    pub(super) fn supersede_latest(&mut self, replica: ReplicaId, at: Timestamp) {
+        let latest = self.checkpoint(replica).filter(|one| one.incremental);
+        if let Some(chain) = latest.and_then(|one| self.saves_mut(replica).chains.get_mut(&one.version)) {
+            Arc::make_mut(chain).superseded_at = at;
+        }
+    }
+
+    /// Whether the checkpoint at position `at`, the last one before `time`, was still the latest one then, within the precision of a history.
+    pub(super) fn stands_for(&self, replica: ReplicaId, at: usize, time: Timestamp, now: Timestamp) -> bool {
+        let all = self.checkpoints(replica);
+        let superseded_at = match self.chain(replica, all[at].version) {
+            _ if at + 1 == all.len() => return true,
+            Some(chain) => chain.superseded_at,
+            // No checkpoint is missing among the newest `keep`.
+            None if at + self.retention(replica).keep as usize >= all.len() => return true,
+            None => all[at].at,
+        };
+        let age = now.0.saturating_sub(time.0);
+        let step = STEPS
+            .iter()
+            .find(|(_, reach)| age < *reach)
+            .map_or(DAY, |(step, _)| *step);
+        // Without a history, the retained saves of a busy replica can be almost two steps apart.
+        time.0.saturating_sub(superseded_at.0) <= 2 * step
     }
 
     pub(super) fn has_history(&self, replica: ReplicaId) -> bool {
@@ -197,23 +230,51 @@ impl State {
         self.fits_quota(total, quota) || self.fits_quota(total.saturating_sub(spare()), quota)
     }
 
-    /// Whether a quota that a replica's saves count towards is short. A namespace with its own quota ignores the use of others.
-    pub(super) fn is_history_in_the_way(&self, replica: ReplicaId, quota: u64) -> bool {
+    /// Whether more than `percent` of the quota that a replica's saves count towards is used. A namespace with its own quota ignores
+    /// the use of others, unless the whole cluster is full.
+    fn exceeds(&self, replica: ReplicaId, quota: u64, percent: u64) -> bool {
+        let part = |whole: u64| whole / 100 * percent;
         match self.own_blob_quota(self.agent_name(replica)) {
             Some((namespace, own)) => {
-                self.namespace_usage(namespace).blob_bytes > spare_limit(own)
+                self.namespace_usage(namespace).blob_bytes > part(own)
                     || !self.fits_quota(self.blob_bytes(), quota)
             }
             None => {
-                !self.fits_quota(self.blob_bytes(), spare_limit(quota))
-                    || self.is_short_of_blobs(replica, quota)
+                !self.fits_quota(self.blob_bytes(), part(quota))
+                    || self
+                        .unreserved_blobs(quota)
+                        .is_some_and(|(used, size)| used > part(size))
             }
         }
     }
 
+    pub(super) fn is_history_in_the_way(&self, replica: ReplicaId, quota: u64) -> bool {
+        self.exceeds(replica, quota, TRIM_ABOVE)
+    }
+
+    /// The replicas with saves whose quota is short. Each quota is checked once.
+    fn short_of_room(&self, quota: u64) -> impl Iterator<Item = ReplicaId> {
+        let mut checked = BTreeMap::new();
+        self.saves.keys().copied().filter(move |replica| {
+            let own = checked.entry(self.own_blob_quota(self.agent_name(*replica)));
+            *own.or_insert_with(|| self.is_history_in_the_way(*replica, quota))
+        })
+    }
+
+    /// Whether a quota is short, and a history can make room in it. Keys, configs and checkpoints are admitted in place of a history,
+    /// but do not give it up themselves.
+    #[doc(hidden)]
+    pub fn must_trim_history(&self, quota: u64) -> bool {
+        self.short_of_room(quota)
+            .any(|replica| self.history_bytes(replica) > 0)
+    }
+
     /// Gives up history until no quota is short, or none is left.
     pub(in crate::state) fn trim_history(&mut self, quota: u64) {
-        self.give_up_history(&|state, replica| state.is_history_in_the_way(replica, quota));
+        let short = BTreeSet::from_iter(self.short_of_room(quota));
+        self.give_up_history(&|state, replica| {
+            short.contains(&replica) && state.exceeds(replica, quota, TRIM_TO)
+        });
     }
 
     /// Drops the oldest saves of the largest histories, each while `must_shrink` holds for its replica.

@@ -55,7 +55,8 @@ impl State {
             ),
             SaveChoice::At(time) => match all.partition_point(|one| one.at <= time) {
                 0 => (format!("as old as {}", rfc_3339(time)), 0),
-                after => return Ok(all[after - 1]),
+                after if self.stands_for(replica, after - 1, time, now) => return Ok(all[after - 1]),
+                after => (format!("from around {}", rfc_3339(time)), after),
             },
         };
         Err(Rejection::Missing(format!(

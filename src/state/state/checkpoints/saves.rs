@@ -42,6 +42,8 @@ pub(super) struct Chain {
     pub is_last: bool,
     /// The time of its cut. The checkpoint's own time never decreases, so it is too late after a clock was ahead.
     pub taken_at: Timestamp,
+    /// The time of the save that followed it, even if that is no longer retained. It has no meaning for the latest save.
+    pub superseded_at: Timestamp,
 }
 
 /// A segment as a runner sent it.
@@ -79,8 +81,9 @@ impl State {
                 restore,
             } => self.open_directory(*replica, *writer, *restore),
             SaveCommand::Unstage { replica, writer } => self.unstage(*replica, *writer),
-            SaveCommand::TrimHistory { bytes } => {
+            SaveCommand::TrimHistory { bytes, quota } => {
                 let target = self.blob_bytes().saturating_sub(*bytes);
+                self.trim_history(*quota);
                 self.give_up_history(&|state, _| state.blob_bytes() > target);
                 Ok(Outcome::Done)
             }
@@ -231,6 +234,9 @@ impl State {
         };
         chain.deltas.extend(save.segments.iter().map(delta));
         (chain.is_last, chain.taken_at) = (link.is_last, save.at.min(self.now));
+        if !replaces {
+            self.supersede_latest(replica, saved.at);
+        }
         let change = |state: &mut Self| {
             state.saves_mut(replica).chains.insert(version, Arc::new(chain));
             state.set_checkpoints(replica, kept);

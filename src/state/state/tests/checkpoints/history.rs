@@ -5,12 +5,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::{
-    command::{CheckpointCommand, NewSave, SaveCommand, Stored},
+    command::{AgentEdit, CheckpointCommand, NewSave, SaveCommand, Stored},
     model::{
         Blob, BlobId, Checkpoint, Desired,
         save::{SaveChoice, SaveLink, Segment},
     },
-    state::tests::{migration_fixture::writer, *},
+    state::tests::{
+        migration_fixture::{changing, writer},
+        *,
+    },
 };
 
 const WEIGHT: u64 = 4096;
@@ -167,10 +170,79 @@ fn a_full_disk_takes_the_oldest_history() {
     let all = Vec::from_iter((0..7).map(|_| save_after(&mut bench, 61)));
     for (bytes, left) in [(1, 6), (u64::MAX, 3)] {
         assert!(bench.state.has_spare_history());
-        bench.apply(SaveCommand::TrimHistory { bytes }.into()).unwrap();
+        bench
+            .apply(
+                SaveCommand::TrimHistory {
+                    bytes,
+                    quota: u64::MAX,
+                }
+                .into(),
+            )
+            .unwrap();
         assert_eq!(kept(&bench), &all[7 - left..]);
     }
     assert!(!bench.state.has_spare_history());
+}
+
+#[test]
+fn an_idle_history_is_given_up_for_other_data_of_its_namespace() {
+    let mut bench = running(json!({"directory": true}));
+    (0..10).for_each(|_| _ = save_after(&mut bench, 61));
+    // The ten saves are below the threshold, and then above it. A trim leaves room for more.
+    for (saves, must_trim, left) in [(14, false, 10), (13, true, 8)] {
+        bench
+            .put_namespace("a1", json!({"quota": {"blob_bytes": saves * WEIGHT}}))
+            .unwrap();
+        assert_eq!(bench.state.must_trim_history(u64::MAX), must_trim);
+        bench
+            .apply(
+                SaveCommand::TrimHistory {
+                    bytes: 0,
+                    quota: u64::MAX,
+                }
+                .into(),
+            )
+            .unwrap();
+        assert_eq!(kept(&bench).len(), left);
+    }
+    assert!(!bench.state.must_trim_history(u64::MAX));
+}
+
+#[test]
+fn a_time_among_dropped_saves_does_not_restore_a_much_older_one() {
+    for is_idle in [true, false] {
+        let mut bench = running(json!({"directory": true, "keep": 2}));
+        let old = save_after(&mut bench, 1);
+        // The pending restore retains the old save, as a rollback would.
+        bench.apply(restoring(SaveChoice::Version(old.version))).unwrap();
+        let pauses: &[u64] = if is_idle {
+            &[3000, 61]
+        } else {
+            &[1000, 1000, 1000, 61]
+        };
+        pauses
+            .iter()
+            .for_each(|seconds| _ = save_after(&mut bench, *seconds));
+        let time = SaveChoice::At(old.at.after(Duration::from_secs(2500)));
+        let found = bench.state.find_save(replica(1), time, bench.state.now());
+        assert_eq!(kept(&bench)[0], old);
+        assert_eq!(found.ok(), is_idle.then_some(old));
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_history() {
+    let mut bench = running(json!({"directory": true, "keep": 3}));
+    let mut spec = bench.state.agent(AgentId(1)).unwrap().spec.clone();
+    std::sync::Arc::make_mut(&mut spec)
+        .checkpoint
+        .as_mut()
+        .unwrap()
+        .history = Some(true);
+    for edit in [AgentEdit::Update(spec), AgentEdit::Rollback(Some(1))] {
+        bench.apply(changing(1, edit)).unwrap();
+    }
+    assert!(bench.state.agent(AgentId(1)).unwrap().spec.has_history());
 }
 
 #[test]
@@ -254,7 +326,14 @@ fn the_commands_need_version_4_and_keep_their_encoding() {
     let commands = [
         ("restore-version", restoring(SaveChoice::Version(300))),
         ("restore-time", restoring(SaveChoice::At(Timestamp(300)))),
-        ("trim", SaveCommand::TrimHistory { bytes: 300 }.into()),
+        (
+            "trim",
+            SaveCommand::TrimHistory {
+                bytes: 300,
+                quota: 300,
+            }
+            .into(),
+        ),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 4));
     crate::model::golden::stays("state/tests/golden/history.txt", commands);
