@@ -82,6 +82,10 @@ fn main() -> ExitCode {
     }
     // A failure to parse ends the process here, with 2.
     let mut command = command();
+    // `quorate help` keeps the complete list of commands, options and exit codes.
+    if first != "help" {
+        command = cli::with_overview(command);
+    }
     let matches = command.get_matches_mut();
     let CommandLine { global, what } =
         CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
@@ -158,9 +162,8 @@ fn faults_of_tests() -> Result<failpoints::Armed, String> {
 
 /// The whole command line. Processes take none of what says which cluster to speak to.
 fn command() -> clap::Command {
-    let mut command = cli::with_examples(CommandLine::command());
-    // Only now have the subcommands what all of them share.
-    command.build();
+    // This builds the command line, which gives the subcommands the global options.
+    let mut command = cli::with_short_deploy_help(cli::with_examples(CommandLine::command()));
     let unshared = |arg: clap::Arg| if arg.is_global_set() { arg.hide(true) } else { arg };
     for process in ["dev", "demo", "manager", "runner", "example-agent"] {
         command = command.mut_subcommand(process, |process| process.mut_args(unshared));

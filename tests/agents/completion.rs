@@ -53,6 +53,7 @@ async fn bash_offers_the_names_of_the_cluster_that_is_named_and_says_nothing_of_
         format!("--endpoint={endpoint} --ca bundle/ca.pem agent rm --token-file bundle/admin.token d");
     for (line, env, names) in [
         ("agent logs -f --tail 3 ", here, "db web worker"),
+        ("logs -f w", here, "web worker"),
         ("agents scale w", here, "web worker"),
         ("agent update web --secret ", here, "key"),
         ("agent run --config ", here, "settings"),

@@ -82,16 +82,23 @@ pub fn row(cells: &[&str]) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// Returns the `--help` of a command such as `quorate agent ls`, wrapped at a fixed width.
+/// Returns the complete help of a command such as `quorate agent ls`.
 fn help(command: &str) -> String {
+    match command {
+        "quorate" => printed_by("quorate help"),
+        _ => printed_by(&format!("{command} --help")),
+    }
+}
+
+/// Returns the output of a command line, wrapped at a fixed width.
+fn printed_by(command: &str) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(command.split(' ').skip(1))
-        .arg("--help")
         .env_clear()
         .env("COLUMNS", "100")
         .output()
         .unwrap();
-    assert!(output.status.success(), "{command} --help: {output:?}");
+    assert!(output.status.success(), "{command}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -195,6 +202,37 @@ fn the_command_reference_is_up_to_date() {
         assert_eq!(count, 1, "{heading}");
     }
     check_page("command-line.md", &page);
+}
+
+#[test]
+fn the_overview_fits_on_a_screen_and_has_every_command_in_a_group() {
+    let (overview, complete) = (printed_by("quorate --help"), help("quorate"));
+    assert!(overview.lines().count() <= 40, "{overview}");
+    assert!(overview.lines().all(|line| line.len() <= 100), "{overview}");
+    let rows = overview.lines().filter_map(|line| {
+        let row = line
+            .strip_prefix("  ")
+            .or(line.strip_prefix("Other commands: "))?;
+        row.split("  ").next()
+    });
+    let mut grouped: Vec<_> = rows.flat_map(|names| names.split(", ")).collect();
+    let mut all = subcommands(&complete);
+    grouped.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(grouped, all, "update src/cli/cli/args/overview.txt");
+}
+
+#[test]
+fn the_short_help_of_deploy_has_a_dozen_flags() {
+    let flags = |command: &str| {
+        let text = printed_by(command);
+        let starts = text
+            .lines()
+            .filter(|line| line.starts_with("  -") || line.starts_with("      --"));
+        starts.filter(|line| !line.contains("-h, --help")).count()
+    };
+    assert_eq!(flags("quorate deploy -h"), 12);
+    assert!(flags("quorate deploy --help") > 50);
 }
 
 #[test]

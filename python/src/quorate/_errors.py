@@ -110,7 +110,7 @@ class DeployFailed(OutcomeUnknown):
         super().__init__("deploy_failed", f"`quorate deploy {path}` exited with code {exit_code}:\n{output}")
         self.args = (path, exit_code, output)
         self.exit_code = exit_code
-        """As listed by `quorate --help`; negative if a signal ended the program."""
+        """As listed by `quorate help`; negative if a signal ended the program."""
         self.output = output
         """The last 64 KiB of the program's standard error, which include the output of an agent that failed."""
 

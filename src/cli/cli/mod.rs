@@ -29,10 +29,14 @@ use futures::future::LocalBoxFuture;
 
 pub use self::deprecated::*;
 use self::output::{Format, Output};
-pub use self::{args::help::with_examples, cluster::snapshot::Restore, connection::connect::Connect};
+pub use self::{
+    args::help::{with_examples, with_overview, with_short_deploy_help},
+    cluster::snapshot::Restore,
+    connection::connect::Connect,
+};
 use crate::{client::Client, model::text::escaped, terminal::error::CliError};
 
-/// What scripts may rely on, for `--help`.
+/// What scripts may rely on, for `quorate help`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
@@ -181,6 +185,12 @@ pub enum CliCommand {
     /// Manage the rules for single sign-on with OpenID Connect: people, CI jobs and callers of the gateway
     #[command(subcommand)]
     Sso(access::sso::SsoCommand),
+    /// List agents (short for `agent ls`)
+    Ls(args::listing::Listing),
+    /// Show an agent's output (short for `agent logs`)
+    Logs(agents::logs::LogsArgs),
+    /// Show the cluster status as one manager sees it (short for `cluster status`)
+    Status,
 }
 
 /// The verbs that work on a manager's data, and so are not for [`run`].
@@ -206,6 +216,16 @@ impl CliCommand {
                 cluster::snapshot::SnapshotCommand::Restore(asked),
             )) => Some(OnData::Restore(asked)),
             _ => None,
+        }
+    }
+
+    /// Replaces a top-level shortcut with the command that it stands for.
+    fn expanded(self) -> Self {
+        match self {
+            Self::Ls(listing) => Self::Agent(agents::AgentCommand::Ls(listing)),
+            Self::Logs(asked) => Self::Agent(agents::AgentCommand::Logs(asked)),
+            Self::Status => Self::Cluster(cluster::commands::ClusterCommand::Status),
+            other => other,
         }
     }
 
@@ -276,7 +296,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         global.output.clone()
     };
     let output = Output::new(format).headers(!global.no_headers);
-    let mut noun = match noun {
+    let mut noun = match noun.expanded() {
         CliCommand::Completion(asked) => return Box::pin(args::completion::run(&asked, command)).await,
         CliCommand::Cluster(cluster::commands::ClusterCommand::Init(asked)) => {
             return cluster::commands::init(&asked, &output);
@@ -355,6 +375,7 @@ fn ask(context: &Context, noun: CliCommand) -> LocalBoxFuture<'_, Result<(), Cli
             Box::pin(async move { access::dashboard::run(context, &asked).await })
         }
         CliCommand::Invite(asked) => Box::pin(cluster::setup::invite::run(context, asked)),
+        CliCommand::Ls(_) | CliCommand::Logs(_) | CliCommand::Status => ask(context, noun.expanded()),
         // They are done before a client is made.
         CliCommand::AgentApi
         | CliCommand::Setup(_)

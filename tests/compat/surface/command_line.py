@@ -10,6 +10,11 @@ FLAG_HELP = re.compile(r"^ {2,6}(?:(-\w), )?(--[\w-]+)(\[=<| <| \[<)?(.*(?:\n {8
 KINDS = {"": "switch", " <": "value", "[=<": "optional value", " [<": "optional value"}
 
 
+def full_help(release: Release, *verb: str) -> str:
+    """At the top level, `--help` is only an overview."""
+    return (release.run(*verb, "--help") if verb else release.run("help"))[1]
+
+
 def probe(release: Release, entry: str) -> str | None:
     """The type of a verb, flag or flag value. With `--help` nothing is carried out."""
     *verb, last = entry.split()[1:]
@@ -18,7 +23,7 @@ def probe(release: Release, entry: str) -> str | None:
     code, _ = release.run(*verb, last, "--help")
     if not last.startswith("-"):
         # Where a verb takes arguments, any word would pass.
-        return "verb" if code == 0 and "Commands:" in release.run(*verb, "--help")[1] else None
+        return "verb" if code == 0 and "Commands:" in full_help(release, *verb) else None
     if "=" in last:
         return "choice" if code == 0 else None
     _, said = release.run(*verb, last, "--no-such-flag", "--help")
@@ -50,8 +55,7 @@ def verbs_and_flags(release: Release) -> Entries:
     entries: Entries = {}
 
     def walk(node: str, verb: str) -> None:
-        _, help_text = release.run(*verb.split()[1:], "--help")
-        flags = dict(documented(help_text))
+        flags = dict(documented(full_help(release, *verb.split()[1:])))
         listed = [word for word in options.get(node, "").split() if word.startswith("-")]
         # An alias is declared in the source beside the field of its flag.
         unlisted = [f"--{alias}" for alias, field in aliases if f"--{field.replace('_', '-')}" in listed]
@@ -122,7 +126,7 @@ def variables(release: Release) -> Entries:
         answer = printed(env={name: "probe"})
         if "not a known variable" not in answer[1] and answer != printed():
             entries[entry] = "read"
-    for name in re.findall(r"\[env:\s+(\w+)", release.run("--help")[1]):
+    for name in re.findall(r"\[env:\s+(\w+)", full_help(release)):
         entries[f"command-line {name}"] = "read"
     for name in re.findall(r'"(QUORATE_\w+)"', release.text("python/src/**/*.py")):
         entries[f"python {name}"] = "read"

@@ -11,7 +11,7 @@ mod forward;
 pub(super) mod goal;
 pub(super) mod history;
 pub(super) mod job;
-mod logs;
+pub(super) mod logs;
 mod replace;
 mod rows;
 pub(super) mod spec;

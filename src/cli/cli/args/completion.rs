@@ -162,7 +162,10 @@ impl NamedKind {
     /// What the argument names that [`CURSOR`] was taken for.
     fn at_cursor(matches: &ArgMatches) -> Option<Self> {
         let (noun, of_noun) = matches.subcommand()?;
-        let (verb, of_verb) = of_noun.subcommand()?;
+        let (noun, (verb, of_verb)) = match noun {
+            "logs" => ("agent", (noun, of_noun)),
+            _ => (noun, of_noun.subcommand()?),
+        };
         let arguments = of_verb.subcommand().map_or(of_verb, |(_, inner)| inner);
         let has_cursor = |id: &&str| {
             let values = arguments.try_get_raw(id).ok().flatten();

@@ -1,4 +1,6 @@
-//! Examples in the help, and manual pages.
+//! The short forms of the help, its examples, and manual pages.
+//!
+//! `overview.txt` has the commands by task, for `quorate --help`. A test checks that it names every command and fits on a screen.
 //!
 //! `examples.txt` has the examples, a line each. A line is shown by the verb that it names, and a noun shows a few lines of
 //! its verbs. A test parses each of them, and looks that every verb has two.
@@ -9,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::{Args, Command};
+use clap::{Arg, Args, Command};
 use clap_mangen::Man;
 use serde_json::json;
 
@@ -17,15 +19,53 @@ use crate::cli::{CliError, output::Output};
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
+const OVERVIEW: &str = include_str!("overview.txt");
+
+/// The flags that `quorate deploy -h` shows.
+const COMMON_DEPLOY_FLAGS: &str =
+    "name port watch dry-run save replicas env env-file secret sync expose public help";
+
 const FIRST_STEPS: &str = "\
 Examples:
   quorate dev
   quorate deploy ./my-project
   quorate agent deploy --name web --wait -- python3 -m http.server
-  quorate agent logs web -f";
+  quorate logs web -f";
 
 /// How many examples a noun shows.
 const OF_NOUN: usize = 4;
+
+/// Replaces the top-level help with an overview that fits on one screen.
+#[doc(hidden)]
+pub fn with_overview(command: Command) -> Command {
+    let style = command.get_styles().get_header();
+    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let plain = format!("{about}\n\nUsage: quorate [OPTIONS] <COMMAND>\n\n{OVERVIEW}");
+    let lines = plain.lines().map(|line| match line.split_once(':') {
+        Some((heading, rest)) if !line.starts_with(' ') => format!("{style}{heading}:{style:#}{rest}"),
+        _ => line.to_owned(),
+    });
+    let text = Vec::from_iter(lines).join("\n");
+    command.override_help(text)
+}
+
+/// Builds the whole command line, and leaves only the common flags in `quorate deploy -h`.
+#[doc(hidden)]
+pub fn with_short_deploy_help(command: Command) -> Command {
+    let is_rare = |long: &str| !COMMON_DEPLOY_FLAGS.split(' ').any(|common| common == long);
+    let hide_rare = |arg: Arg| {
+        let hide = arg.get_long().is_some_and(is_rare);
+        arg.hide_short_help(hide)
+    };
+    let shorten = |inner: Command| match inner.get_name() {
+        "deploy" => inner.mut_args(hide_rare),
+        _ => inner,
+    };
+    // The build decides whether `-h` differs from `--help`, but only afterwards does `deploy` have the global options.
+    let mut command = command.mut_subcommands(shorten);
+    command.build();
+    command.mut_subcommands(shorten)
+}
 
 /// Gives the whole command line its examples.
 pub fn with_examples(command: Command) -> Command {

@@ -102,6 +102,8 @@ impl Prefix {
                 self.add_to_each(args.object.as_mut_slice());
             }
             CliCommand::Migration(_) => {}
+            // Shortcuts have been expanded by now.
+            CliCommand::Ls(_) | CliCommand::Logs(_) | CliCommand::Status => {}
             CliCommand::Emergency(EmergencyCommand::Stop(_) | EmergencyCommand::Resume { .. }) => {
                 return Ok(Extent::AllNamespaces("an emergency stop"));
             }

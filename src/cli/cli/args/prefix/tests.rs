@@ -32,7 +32,7 @@ fn matches(line: &str) -> ArgMatches {
 }
 
 fn rewritten(line: &str) -> CliCommand {
-    let mut command = CliCommand::from_arg_matches(&matches(line)).unwrap();
+    let mut command = CliCommand::from_arg_matches(&matches(line)).unwrap().expanded();
     staging().rewrite(&mut command).unwrap();
     command
 }
@@ -46,6 +46,7 @@ agent get thing thing
 agent explain thing
 agent history thing
 agent logs thing
+logs thing
 agent exec thing -- true
 agent port-forward thing 8080:80
 agent scale thing 2
