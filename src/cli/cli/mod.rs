@@ -60,7 +60,8 @@ pub struct Global {
     /// Timeout for each request to the managers; commands that wait or follow can run for longer
     #[arg(id = "request_timeout", long = "timeout", alias = "request-timeout", global = true, value_name = "TIME", default_value = "5s", value_parser = connection::timeouts::timeout, help_heading = "Cluster")]
     timeout: Duration,
-    /// Log each request to standard error, with its manager, duration and result
+    /// Log each request to standard error, with its manager, duration and result; `deploy` also shows replica states, the
+    /// program's output and advice
     #[arg(short, long, global = true, help_heading = "Output")]
     verbose: bool,
     /// Output format: table, wide, json, jsonl (one object per line), yaml, name, or jsonpath=PATH
@@ -320,6 +321,10 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
         }
         CliCommand::Leave(asked) => {
             return Box::pin(cluster::setup::leave::run(&global, &asked, &output)).await;
+        }
+        CliCommand::Deploy(mut asked) => {
+            asked.verbose = global.verbose;
+            CliCommand::Deploy(asked)
         }
         noun => noun,
     };

@@ -79,7 +79,7 @@ async fn an_edit_is_deployed_and_a_rollback_restores_the_old_code() {
         project.git(line);
     }
     let commit = project.git("rev-parse HEAD");
-    let (first, said) = deploy(&stage, "greeter").await;
+    let (first, said) = deploy(&stage, "greeter --verbose").await;
     assert!(
         said.contains("inferred command: sh run.sh") && said.contains("greeter/1 | hello"),
         "{said}"
@@ -100,7 +100,7 @@ async fn an_edit_is_deployed_and_a_rollback_restores_the_old_code() {
     assert_eq!(epochs(&stage.running("greeter").await), epochs(&scaled));
 
     project.says("bonjour");
-    let (second, said) = deploy(&stage, "greeter").await;
+    let (second, said) = deploy(&stage, "greeter --verbose").await;
     assert!(said.contains("| bonjour") && !said.contains("| hello"), "{said}");
     assert_eq!(stage.running("greeter").await.counts.updated, 2);
     let history = stage.ok("agent history greeter").await;

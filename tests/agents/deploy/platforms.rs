@@ -135,6 +135,11 @@ time.sleep(1000)";
         deploy(&stage, "slow --expose http --wait=2m"),
     );
     assert!(!said.contains("a fixed port"), "{said}");
+    // A deployment that stalls shows its details, even if it succeeds in the end.
+    assert!(
+        said.contains("slow/1 starting") && said.contains("slow/1 | listening on port"),
+        "{said}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -46,15 +46,16 @@ pub(super) async fn until_done(
 ) -> Result<(), CliError> {
     let Some(seconds) = seconds else { return Ok(()) };
     let began = Instant::now();
-    let exists = observing(client, name, goal, seconds, LOOK, |_| ()).await?;
+    let print = |line: String| eprintln!("{line}");
+    let exists = observing(client, name, goal, seconds, LOOK, |_| (), print).await?;
     if exists {
         eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
     }
     Ok(())
 }
 
-/// Polls the agent every `period` until the goal is reached, and passes each view to `observe`. Returns whether the agent still
-/// exists.
+/// Polls the agent every `period` until the goal is reached, and passes each view to `observe` and each new status line to
+/// `report`. Returns whether the agent still exists.
 pub(in crate::cli) async fn observing(
     client: &Client,
     name: &str,
@@ -62,6 +63,7 @@ pub(in crate::cli) async fn observing(
     seconds: u64,
     period: Duration,
     observe: impl Fn(&AgentView),
+    report: impl Fn(String),
 ) -> Result<bool, CliError> {
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
     let mut placed = BTreeMap::new();
@@ -74,13 +76,13 @@ pub(in crate::cli) async fn observing(
                 .or_insert_with(Instant::now);
             let line = progress(&agent, replica, since.elapsed());
             if shown.get(&replica.ordinal) != Some(&line) {
-                eprintln!("{}", escaped(&line));
+                report(escaped(&line).into_owned());
                 shown.insert(replica.ordinal, line);
             }
         }
         if goal.is_reached(&agent, began.elapsed())? {
             if let Some(notice) = goal.probation(&agent) {
-                eprintln!("{notice}");
+                report(notice);
             }
             return Ok(true);
         }

@@ -127,7 +127,7 @@ impl Plan {
             && let Some(release) = release
         {
             release
-                .run(client, Vec::from_iter(&mut self.drafts), deployment.args.wait)
+                .run(client, Vec::from_iter(&mut self.drafts), deployment.args)
                 .await?;
         }
         for at in order {

@@ -4,8 +4,12 @@
 //! then checks the quota, shows what would change, and may ask. Only then does it change an agent: it uploads what is missing,
 //! runs the release command, and updates one agent after the other. Every step can be repeated, so the same command completes an
 //! interrupted deployment. Progress goes to standard error, and results to standard output.
+//!
+//! A healthy deployment prints what it inferred, what changed, what happens to the agent's data, and the result. Replica states and
+//! advice appear only if it fails or stalls, or with `--verbose`.
 
 mod changes;
+mod details;
 mod dockerfile;
 #[cfg(test)]
 mod dockerfile_tests;
@@ -40,7 +44,7 @@ use super::{
 };
 use crate::{
     client::ClientError,
-    model::{BundleId, Bundles, Name, text::escaped},
+    model::{AgentKind, BundleId, Bundles, Name, text::escaped},
     project::{
         bundles::{
             BundleStore, list_project,
@@ -103,6 +107,9 @@ pub struct DeployArgs {
     dockerfile: dockerfile::DockerfileArgs,
     #[command(flatten)]
     pub(in crate::cli) spec: SpecArgs,
+    /// The global `--verbose`.
+    #[arg(skip)]
+    pub(in crate::cli) verbose: bool,
 }
 
 impl DeployArgs {
@@ -209,7 +216,7 @@ impl Deployment<'_> {
         if starts_anew && let Some((release, dependencies)) = &plan.release {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let drafts = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
-            release.run(client, drafts, self.args.wait).await?;
+            release.run(client, drafts, self.args).await?;
         }
         for (draft, dependencies) in order.into_iter().map(|at| &plan.agents[at]) {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
@@ -217,8 +224,10 @@ impl Deployment<'_> {
             let rolled_out = self
                 .roll_out(draft, Some(&sources), std::mem::take(&mut uploaded_bytes), began)
                 .await;
-            // Also after a failure: an MCP server exits at once without its bridge.
-            hint.iter().for_each(|hint| eprintln!("{hint}"));
+            // It may explain a failure: an MCP server exits at once without its bridge.
+            if let Some(hint) = hint.filter(|_| self.args.verbose || rolled_out.is_err()) {
+                eprintln!("{hint}");
+            }
             rolled_out?;
         }
         leftovers.report();
@@ -332,13 +341,23 @@ impl Deployment<'_> {
         let Context { client, output } = self.context;
         let change = submit::submit(client, draft).await?;
         if !self.args.no_wait {
-            startup::attend(client, &change, self.args.wait).await?;
+            let name = &change.spec.name;
+            if change.changed && change.spec.kind == AgentKind::Service {
+                eprintln!("waiting for agent {name} to become healthy");
+            } else if change.changed && change.spec.schedule.is_none() {
+                eprintln!("waiting for job {name} to finish");
+            }
+            startup::attend(client, &change, self.args).await?;
             if change.changed && change.spec.keeps_home() {
-                Box::pin(files::report(client, &change.spec.name, change.generation == 1)).await;
+                Box::pin(files::report(client, name, change.generation == 1)).await;
             }
         }
-        if change.changed && change.generation == 1 {
-            notices::about_disconnect_policy(&change.spec);
+        if self.args.verbose
+            && change.changed
+            && change.generation == 1
+            && let Some(hint) = notices::availability_hint(&change.spec)
+        {
+            eprintln!("{hint}");
         }
         let wait = Duration::from_secs(if self.args.no_wait { 0 } else { self.args.wait });
         let exposed = gateway::exposure(client, &change.spec, wait).await;

@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use super::{startup, submit::Submitted};
+use tokio::time::Instant;
+
+use super::{DeployArgs, details::Details, startup, submit::Submitted};
 use crate::{
     cli::{
         CliError,
@@ -37,8 +39,13 @@ impl Release {
     }
 
     /// Runs the job, and makes the agents repeat the command if they need its files.
-    pub async fn run(&self, client: &Client, drafts: Vec<&mut Draft>, seconds: u64) -> Result<(), CliError> {
-        let Some(is_local) = run_job(client, &self.job, seconds).await? else {
+    pub async fn run(
+        &self,
+        client: &Client,
+        drafts: Vec<&mut Draft>,
+        args: &DeployArgs,
+    ) -> Result<(), CliError> {
+        let Some(is_local) = run_job(client, &self.job, args).await? else {
             eprintln!(
                 "warning: cannot tell whether the release command changed an SQLite file, which the agents would not see; the \
                  check needs `find`, `md5sum` and the job's log"
@@ -90,7 +97,7 @@ async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<Option
 }
 
 /// Returns whether the job changed a database in its working directory, if that is known.
-async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<Option<bool>, CliError> {
+async fn run_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Result<Option<bool>, CliError> {
     let name = &spec.name;
     let earlier = find(client, name).await?;
     let is_ours = |job: &AgentView| {
@@ -114,7 +121,7 @@ async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<Opti
         revision: earlier.map_or(0, |job| job.version + 1),
         changed: true,
     };
-    startup::attend(client, &started, seconds).await.map_err(|error| {
+    startup::attend(client, &started, args).await.map_err(|error| {
         error.advised(Some(format!(
             "the release command did not succeed, so no agent was changed; see `quorate agent logs {name}`, then deploy again"
         )))
@@ -122,7 +129,12 @@ async fn run_job(client: &Client, spec: &AgentSpec, seconds: u64) -> Result<Opti
     let is_local = has_changed_database(client, spec).await?;
     let removed = client.delete_agent(name, Condition::Any).await?;
     let goal = Goal::of(AgentAction::Delete, removed.revision);
-    wait::observing(client, name, goal, seconds, POLL, |_| ())
-        .await
-        .map(|_| is_local)
+    let details = Details::new(args.verbose);
+    let observe = |_: &AgentView| details.record_progress(0, Instant::now());
+    wait::observing(client, name, goal, args.wait, POLL, observe, |line| {
+        details.add(line)
+    })
+    .await
+    .inspect_err(|_| details.reveal())
+    .map(|_| is_local)
 }

@@ -1,4 +1,5 @@
-//! Waits until a deployed agent is healthy, and shows the output of its first new process on standard error.
+//! Waits until a deployed agent is healthy. The replica states and the output of its first new process go to standard error if
+//! the deployment fails or stalls, or with `--verbose`.
 //!
 //! A process can crash and be replaced by a revert between two polls. Its output is then read from the previous placement.
 
@@ -6,7 +7,7 @@ use std::{cell::Cell, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::submit::Submitted;
+use super::{DeployArgs, details::Details, submit::Submitted};
 use crate::{
     cli::{
         CliError,
@@ -30,8 +31,27 @@ const TAIL_LINES: u64 = 200;
 /// How long a process may stay unreachable after it has announced another port. It might open that one before its main port.
 const WRONG_PORT_TIME: Duration = Duration::from_secs(30);
 
-/// Waits for up to `seconds`. It fails if the new generation does, even if the agent then reverts to a working one.
-pub(super) async fn attend(client: &Client, change: &Submitted, seconds: u64) -> Result<(), CliError> {
+/// Waits for as long as `--wait` allows. It fails if the new generation does, even if the agent then reverts to a working one.
+pub(super) async fn attend(client: &Client, change: &Submitted, args: &DeployArgs) -> Result<(), CliError> {
+    let details = Details::new(args.verbose);
+    // A job's output is its result, and `--watch` is used to see the effect of each edit.
+    let shows_output = args.watch || change.spec.kind == AgentKind::Job;
+    let output = |line: String| match shows_output {
+        true => eprintln!("{line}"),
+        false => details.add(line),
+    };
+    let outcome = until_healthy(client, change, args.wait, &details, &output).await;
+    outcome.inspect_err(|_| details.reveal())
+}
+
+/// `output` receives the lines that the program prints.
+async fn until_healthy(
+    client: &Client,
+    change: &Submitted,
+    seconds: u64,
+    details: &Details,
+    output: &dyn Fn(String),
+) -> Result<(), CliError> {
     let goal = Goal::of(AgentAction::Update(&change.spec), change.revision);
     let (started, announced, is_unreachable) = (Cell::new(None), Cell::new(None), Cell::new(false));
     let observe = |agent: &AgentView| {
@@ -47,6 +67,9 @@ pub(super) async fn attend(client: &Client, change: &Submitted, seconds: u64) ->
             .filter(is_new)
             .find(|one| Some(one.ordinal) == started.get());
         is_unreachable.set(followed.is_some_and(wait::is_not_listening));
+        let is_ready =
+            |replica: &&ReplicaView| change.runs_in(replica) && replica.state == AgentState::Running;
+        details.record_progress(agent.replicas.iter().filter(is_ready).count(), Instant::now());
     };
     let goal = goal.running().promptly();
     let mut waiting = pin!(wait::observing(
@@ -55,9 +78,10 @@ pub(super) async fn attend(client: &Client, change: &Submitted, seconds: u64) ->
         goal,
         seconds,
         POLL,
-        observe
+        observe,
+        |line| details.add(line)
     ));
-    let mut following = pin!(follow(client, change, &started, &announced));
+    let mut following = pin!(follow(client, change, &started, &announced, output));
     let (outcome, mut followed) = tokio::select! {
         outcome = &mut waiting => (outcome, None),
         followed = &mut following => (waiting.await, Some(followed)),
@@ -75,7 +99,7 @@ pub(super) async fn attend(client: &Client, change: &Submitted, seconds: u64) ->
             .get()
             .filter(|_| matches!(followed, None | Some(Ok(true))));
         // The error is reported with or without the output.
-        let _ = timeout(LAST_OUTPUT, show_failed(client, change, shown)).await;
+        let _ = timeout(LAST_OUTPUT, show_failed(client, change, shown, output)).await;
     }
     outcome
 }
@@ -173,9 +197,13 @@ impl Submitted {
         replica.generation == Some(self.generation)
     }
 
-    fn show(&self, ordinal: u32, line: &LogLine) {
+    fn show(&self, ordinal: u32, line: &LogLine, output: &dyn Fn(String)) {
         if line.source != OutputSource::Note {
-            eprintln!("{}/{ordinal} | {}", self.spec.name, escaped_text(&line.text));
+            output(format!(
+                "{}/{ordinal} | {}",
+                self.spec.name,
+                escaped_text(&line.text)
+            ));
         }
     }
 }
@@ -191,6 +219,7 @@ async fn follow(
     change: &Submitted,
     started: &Cell<Option<u32>>,
     announced: &Cell<Option<u16>>,
+    output: &dyn Fn(String),
 ) -> Result<bool, ClientError> {
     while started.get().is_none() {
         sleep(POLL / 10).await;
@@ -206,13 +235,18 @@ async fn follow(
             return Ok(true);
         }
         announced.set(announced_port(&line.text).or(announced.get()));
-        change.show(filter.replica.unwrap_or(1), &line);
+        change.show(filter.replica.unwrap_or(1), &line, output);
     }
     Ok(false)
 }
 
 /// Shows the last output of the replica that has failed, unless that is the one which was `shown` already.
-async fn show_failed(client: &Client, change: &Submitted, shown: Option<u32>) -> Result<(), ClientError> {
+async fn show_failed(
+    client: &Client,
+    change: &Submitted,
+    shown: Option<u32>,
+    output: &dyn Fn(String),
+) -> Result<(), ClientError> {
     let name = &change.spec.name;
     loop {
         let agent = client.agent(name).await?;
@@ -240,7 +274,7 @@ async fn show_failed(client: &Client, change: &Submitted, shown: Option<u32>) ->
         if client.agent(name).await?.replicas.iter().any(is_same) {
             longest_run(&lines)
                 .iter()
-                .for_each(|line| change.show(failed.ordinal, line));
+                .for_each(|line| change.show(failed.ordinal, line, output));
             return Ok(());
         }
     }

@@ -185,21 +185,39 @@ pub(crate) fn about_allowed_hosts(sources: &Sources<'_>, url: &str) {
 }
 
 /// A website without state has no reason to stop when the managers are unreachable.
-pub(crate) fn about_disconnect_policy(spec: &AgentSpec) {
-    let is_stateless = spec.checkpoint.is_none() && !spec.keyed;
-    if spec.exposed_as() == Some(ExposeProtocol::Http)
-        && is_stateless
-        && spec.on_disconnect == DisconnectPolicy::Exclusive
-    {
-        eprintln!(
+pub(crate) fn availability_hint(spec: &AgentSpec) -> Option<String> {
+    // An agent with `sync` has files that matter, and cannot have `at_least_once`.
+    let has_state = spec.checkpoint.is_some() || spec.keyed || spec.is_sync();
+    let is_website = spec.exposed_as() == Some(ExposeProtocol::Http);
+    let files = if spec.keeps_files() {
+        " --keep-files=false"
+    } else {
+        ""
+    };
+    (is_website && !has_state && spec.on_disconnect == DisconnectPolicy::Exclusive).then(|| {
+        format!(
             "agent {} is exclusive, so it stops while the managers have no quorum; if it is stateless, deploy it with \
-             --at-least-once{} to keep it serving",
-            spec.name,
-            if spec.keeps_files() {
-                " --keep-files=false"
-            } else {
-                ""
-            }
+             --at-least-once{files} to keep it serving",
+            spec.name
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_agent_with_sync_is_not_advised_to_drop_its_files() {
+        let hint = |sync: bool| {
+            let fields = json!({"name": "web", "command": "serve", "expose": {}, "files": {}, "sync": sync});
+            availability_hint(&serde_json::from_value(fields).unwrap())
+        };
+        assert!(
+            hint(false)
+                .unwrap()
+                .contains("--at-least-once --keep-files=false")
         );
+        assert_eq!(hint(true), None);
     }
 }
