@@ -224,10 +224,8 @@ impl Deployment<'_> {
             let rolled_out = self
                 .roll_out(draft, Some(&sources), std::mem::take(&mut uploaded_bytes), began)
                 .await;
-            // It may explain a failure: an MCP server exits at once without its bridge.
-            if let Some(hint) = hint.filter(|_| self.args.verbose || rolled_out.is_err()) {
-                eprintln!("{hint}");
-            }
+            // The hint takes the place of a missing URL. It may also explain a failure: an MCP server exits at once without its bridge.
+            hint.iter().for_each(|hint| eprintln!("{hint}"));
             rolled_out?;
         }
         leftovers.report();
