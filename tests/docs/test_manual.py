@@ -1,7 +1,7 @@
 """Runs the commands of the README and of the first guide, and compares their output with what the pages show.
 
 `QUORATE_PROGRAM` names the binary, and `QUORATE_PORT` the first of 23 free ports, which replaces the pages' 7400.
-The lines below a `$ ` command must appear in its output, in that order. `…` matches any text.
+The lines below a `$ ` command must appear in its standard output, in that order. `…` matches any text.
 """
 
 import os
@@ -97,6 +97,8 @@ class Reader(unittest.TestCase):
         self.addCleanup(self.stop)
         ready = self.dev.stdout.readline()
         self.assertTrue(ready and shows(ready, step.shown), ready + (self.home / "dev.log").read_text())
+        # The runners join a moment later, but before a reader has opened another terminal.
+        self.type(Step("""until [ "$(quorate container ls | grep -c ' ready ')" = 2 ]; do sleep 0.2; done"""))
 
     def stop(self):
         self.dev.send_signal(signal.SIGINT)
@@ -111,9 +113,9 @@ class Reader(unittest.TestCase):
     def shell(self, command):
         """Runs a command line, and keeps the variables that it sets for the next one."""
         script = f"[ ! -e .variables ] || . ./.variables\nset -ae\n{with_own_ports(command)}\nexport -p > .variables"
-        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        line = ["sh", "-c", script]
         return subprocess.run(
-            ["sh", "-c", script], cwd=self.home, env=self.env, text=True, timeout=TIMEOUT, check=False, **streams
+            line, cwd=self.home, env=self.env, input="", capture_output=True, text=True, timeout=TIMEOUT, check=False
         )
 
     def type(self, step):
@@ -126,7 +128,8 @@ class Reader(unittest.TestCase):
         if done.returncode != 0 or not shows(done.stdout, step.shown):
             shown = "\n".join(step.shown)
             events = self.shell("quorate events").stdout
-            self.fail(f"$ {step.command}\n{done.stdout}--- exit code {done.returncode}; the page shows:\n{shown}\n---\n{events}")
+            output = f"{done.stdout}{done.stderr}--- exit code {done.returncode}"
+            self.fail(f"$ {step.command}\n{output}; the page shows:\n{shown}\n---\n{events}")
 
     def assert_failed_over(self):
         """Checks that the page's `kill` moved the guest book. A runner that is restarted in time would keep it."""
