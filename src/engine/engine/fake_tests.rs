@@ -234,3 +234,14 @@ async fn a_socket_belongs_to_the_manager_that_added_it() {
     assert_eq!(met(2, Some("OURS")).await, "OURS");
     assert_eq!(theirs.asked().len(), before);
 }
+
+#[tokio::test]
+async fn a_list_of_networks_keeps_its_slot_until_it_is_consumed() {
+    let engine = FakeEngine::new(&[("GET /networks", 200, "[]")]).await;
+    let access = EngineAccess::new("/nowhere".into(), Destinations::own());
+    let (calls, endpoint) = (access.calls.clone(), engine.endpoint());
+    let free_slots = move || Vec::from_iter(std::iter::from_fn(|| calls.begin(&endpoint))).len();
+    let idle = free_slots();
+    let during = access.with_networks(engine.endpoint(), move |_| free_slots());
+    assert_eq!(during.await.unwrap(), idle - 1);
+}

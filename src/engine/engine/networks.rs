@@ -131,8 +131,23 @@ impl EngineAccess {
     /// # Errors
     /// As [`EngineCallError`], never `Unknown`.
     pub async fn networks(&self, endpoint: Endpoint) -> Result<Vec<EngineNetwork>, EngineCallError> {
-        self.run(endpoint, async |connection| list(&connection).await)
-            .await
+        self.with_networks(endpoint, |networks| networks).await
+    }
+
+    /// Passes an engine's networks to `consume`, which counts as part of the call. So the limit on calls also bounds the lists that
+    /// are in memory.
+    ///
+    /// # Errors
+    /// As [`EngineCallError`].
+    pub async fn with_networks<T: Send + 'static>(
+        &self,
+        endpoint: Endpoint,
+        consume: impl FnOnce(Vec<EngineNetwork>) -> T + Send + 'static,
+    ) -> Result<T, EngineCallError> {
+        self.run(endpoint, async move |connection| {
+            list(&connection).await.map(consume)
+        })
+        .await
     }
 
     /// Makes a network and returns the engine's id of it.

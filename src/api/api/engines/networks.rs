@@ -24,7 +24,7 @@ use crate::{
         },
     },
     api_types::{List, NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
-    engine::{Endpoint, NewNetwork},
+    engine::{Endpoint, EngineNetwork, NewNetwork},
     http::{Code, Problem, precondition},
     model::{Container, Engine, Name, NetworkName, ObjectKind},
     security::Action,
@@ -168,7 +168,12 @@ impl NetworkCall {
     ))]
 pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let asked = NetworkCall::of(&app, request, Action::Read, READ).await?;
-    let networks = app.engines().networks(asked.endpoint(&app)).await?;
+    let endpoint = asked.endpoint(&app);
+    let respond = move |networks| listing(&asked, networks);
+    Ok(app.engines().with_networks(endpoint, respond).await?)
+}
+
+fn listing(asked: &NetworkCall, networks: Vec<EngineNetwork>) -> Response {
     let mut on = BTreeMap::<_, Vec<_>>::new();
     for container in asked.view.state.containers(None) {
         let place = container.engine.as_ref();
@@ -178,7 +183,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
             }
         }
     }
-    // Of several networks with one name the first has them: an engine may tell of thousands.
+    // If networks share a name, only the first lists the containers, because an engine may report thousands.
     let items = networks.into_iter().map(|network| NetworkView {
         containers: on.remove(network.name.as_str()).unwrap_or_default(),
         id: network.id,
@@ -194,7 +199,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         next: None,
         revision: asked.view.state.revision(),
     };
-    Ok(asked.view.json(&list))
+    asked.view.json(&list)
 }
 
 /// Create a network on an engine
