@@ -6,13 +6,13 @@ use clap::{ArgGroup, Args, ValueEnum};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::migration::LOOK;
+use super::migration::{LOOK, progress};
 use crate::{
     cli::{
         CliError, Context,
         args::names::{NamedKind, PrefixPolicy},
         connection::timeouts::patiently,
-        output::{Row, word},
+        output::Row,
     },
     client::{
         Client, Page,
@@ -299,7 +299,7 @@ async fn show_migrations(
         .filter(|one| one.cause == cause && one.version > after)
     {
         let about = format!("{} {}/{}", one.id, one.agent_name, one.replica);
-        lines.show(&about, format!("{}: {}", word(&one.step), one.reason));
+        lines.show(&about, progress(one.step, &one.reason));
     }
     Ok(())
 }

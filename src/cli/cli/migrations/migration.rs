@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use crate::{
     cli::{
         CliError, Context,
+        agents::wait::NOT_LISTENING,
         args::listing::{Labelled, Listing},
         connection::timeouts::patiently,
         output::{Row, age, or_dash, word},
@@ -95,6 +96,15 @@ pub(in crate::cli) async fn run(context: &Context, verb: MigrationCommand) -> Re
     }
 }
 
+/// The progress line of a migration. A new process normally needs a moment to listen, so only a failure gives advice about ports.
+pub(super) fn progress(step: MigrationStep, reason: &str) -> String {
+    let is_starting = matches!(step, MigrationStep::Prepare | MigrationStep::Verify);
+    match reason.split_once(NOT_LISTENING).filter(|_| is_starting) {
+        Some((place, _)) => format!("{}: {place}waiting for it to listen", word(&step)),
+        None => format!("{}: {reason}", word(&step)),
+    }
+}
+
 /// Moves a replica, and shows each step until it is done or can't be. Each step has a deadline of its own.
 pub(in crate::cli) async fn migrate(
     Context { client, output }: &Context,
@@ -138,8 +148,23 @@ pub(in crate::cli) async fn migrate(
                     next,
                 ));
             }
-            step => lines.show(&id, format!("{}: {}", word(&step), now.reason)),
+            step => lines.show(&id, progress(step, &now.reason)),
         }
         sleep(LOOK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MigrationStep, progress};
+
+    #[test]
+    fn a_starting_process_is_not_reported_like_an_error() {
+        let reason = "in `b`: it is not listening on `$PORT` or `$QUORATE_LISTEN_SOCKET`";
+        assert_eq!(
+            progress(MigrationStep::Verify, reason),
+            "verify: in `b`: waiting for it to listen"
+        );
+        assert_eq!(progress(MigrationStep::Undo, reason), format!("undo: {reason}"));
     }
 }
