@@ -239,6 +239,7 @@ class Agents(ActionTest):
         page.keyboard.press("Escape")
         choose(page, f"Actions for checkpoint {version}", "Restore")
         self.submit(page, "Restore", f"quorate agent restore diary --to {version}")
+        expect(page.get_by_text(f"Requested a restore of diary/1 to save {version}.").first).to_be_visible()
         expect(page.get_by_role("table", name="Checkpoints")).to_contain_text(f"Restored from {version}")
         self.wait_for_state("diary", "running")
         self.assertEqual(run("cat page"), "good\n")

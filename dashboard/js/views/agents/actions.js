@@ -162,7 +162,10 @@ export function rollBack({ name, desired, spec, generation: current }, generatio
         dryRunView(preview(asDryRun(request(values))), ({ agent }) => agent && diffView(pretty(spec), pretty(agent.spec))),
       command: ({ data }) => ["agent", "rollback", name, option("--to", generation), data && "--restore-data"],
       request,
-      done: () => `Rolling back ${name}`,
+      done: (_, { data }) =>
+        data
+          ? `Requested a rollback of ${name} with its data. The Checkpoints and Events tabs show the result.`
+          : `Rolling back ${name}`,
     }
   );
 }

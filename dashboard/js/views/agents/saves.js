@@ -87,7 +87,7 @@ export function restore({ name, desired, spec }, { replica, version, saved_at: s
     description: `Replica ${replica} ${when} its data of ${dateTime(savedAt)}. Its current data is kept, so you can undo this.`,
     command: () => ["agent", "restore", name, "--to", version],
     request: () => ({ method: "POST", path: path`/agents/${name}/restore`, body: { to: String(version) } }),
-    done: () => `Restoring ${name}/${replica} to save ${version}`,
+    done: () => `Requested a restore of ${name}/${replica} to save ${version}. The Checkpoints and Events tabs show the result.`,
   };
 }
 

@@ -365,10 +365,16 @@ impl Change {
         let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
         let goal = demand(Goal::of(action, changed.revision));
         let mut done = wait::until_done(client, name, goal, how.wait).await;
-        if matches!(action, AgentAction::RollbackWithData(_)) && how.wait.is_some() {
+        let restores_data = matches!(action, AgentAction::RollbackWithData(_));
+        if restores_data && how.wait.is_some() {
             done = history::check_not_cancelled(client, name, changed.revision)
                 .await
                 .and(done);
+        } else if restores_data {
+            eprintln!(
+                "the restore of its data was requested; `quorate agent checkpoint ls {name}` shows the result, and \
+                 `quorate events` a cancellation"
+            );
         }
         Ok(shown.and(done))
     }
