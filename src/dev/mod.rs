@@ -1,8 +1,9 @@
 //! `quorate dev` runs a complete cluster on this machine, with managers and runners as child processes of this binary.
 //!
 //! Callers can rely on the files in the data directory, on one line `ready URL…` on standard output once every manager is
-//! ready, and on all child processes exiting with this one. All other output goes to standard error. The children are
-//! ordinary managers and runners, which could be started by hand with the same configuration files.
+//! ready and the runners have joined (or have had 10 s to), and on all child processes exiting with this one. All other output
+//! goes to standard error. The children are ordinary managers and runners, which could be started by hand with the same
+//! configuration files.
 
 /// Says something on standard error. That its terminal was closed is no reason to end out of order.
 macro_rules! say {
@@ -178,6 +179,7 @@ async fn serve(dir: &DataDir, with_pool: bool) -> io::Result<()> {
     pool::allow_images(dir).await?;
     gateway::open(dir).await?;
     readmit_by_key(dir).await?;
+    ready::wait_for_runners(dir).await?;
     if with_pool {
         pool::create(dir).await?;
     }

@@ -4,14 +4,18 @@ use std::{io, path::Path, time::Duration};
 
 use tokio::{
     net::UnixStream,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     adoption::{DOCKER, NoAdoption},
+    child::ProcessKind,
     data_dir::DataDir,
 };
-use crate::client::{Client, ClientError, types::EngineRequest};
+use crate::{
+    client::{Client, ClientError, types::EngineRequest},
+    model::ContainerState,
+};
 
 /// What this machine's Docker Engine is called.
 pub(super) const ENGINE: &str = "local";
@@ -21,6 +25,9 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// Between two words about what is waited for.
 const SAY: Duration = Duration::from_secs(5);
+
+/// How long the runners get to join. The cluster is usable without them.
+const JOIN: Duration = Duration::from_secs(10);
 
 /// Waits until every manager answers reads that a quorum confirms, and knows the admin's token.
 pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
@@ -49,6 +56,36 @@ pub(super) async fn wait(dir: &DataDir) -> io::Result<()> {
     }
     say!("all managers are up after {:.1?}", begin.elapsed());
     Ok(())
+}
+
+/// Waits until every runner has joined, for at most [`JOIN`] in total. It names those that have not.
+pub(super) async fn wait_for_runners(dir: &DataDir) -> io::Result<()> {
+    let client = client(dir, dir.endpoints(), Duration::ZERO)?;
+    let began = Instant::now();
+    for number in 1..=dir.runners() {
+        let name = ProcessKind::Runner.name(number);
+        // A runner that is checked after the deadline still gets time for one request.
+        let left = JOIN.saturating_sub(began.elapsed()).max(LOOK * 5);
+        if timeout(left, joined(&client, &name)).await.is_err() {
+            say!(
+                "{name} has not joined yet (see its log in {})",
+                dir.root().display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns once a runner's container is ready, or its state cannot be read because the first token was revoked.
+async fn joined(client: &Client, name: &str) {
+    loop {
+        match client.container(name).await {
+            Ok(container) if container.state == ContainerState::Ready => return,
+            Err(error) if error.status() == Some(401) => return,
+            _ => {}
+        }
+        sleep(LOOK).await;
+    }
 }
 
 /// A new cluster has a quorum a moment before it has its first tokens.

@@ -97,7 +97,7 @@ class Reader(unittest.TestCase):
         self.addCleanup(self.stop)
         ready = self.dev.stdout.readline()
         self.assertTrue(ready and shows(ready, step.shown), ready + (self.home / "dev.log").read_text())
-        # The runners join a moment later, but before a reader has opened another terminal.
+        # `quorate dev` waits only 10 s for its runners, which may be too short on a busy machine.
         self.type(Step("""until [ "$(quorate container ls | grep -c ' ready ')" = 2 ]; do sleep 0.2; done"""))
 
     def stop(self):

@@ -231,6 +231,23 @@ fn git_ignores_a_new_directory_but_not_the_users_files() {
     assert_eq!(String::from_utf8(untracked.stdout).unwrap(), "project/main.py\n");
 }
 
+#[test]
+fn ready_is_not_printed_before_the_runner_has_joined() {
+    let dir = TempDir::new().unwrap();
+    let (place, said) = (dir.path().join("dev"), dir.path().join("said"));
+    let ports = free_ports();
+    let mut command = dev(&place, &["--managers", "1", "--port", &ports.first.to_string()]);
+    command.stderr(fs::File::create(&said).unwrap());
+    let dev = Dev::run(&place, command);
+    let listed = dev.ask(&["container", "ls"]);
+    // On a busy machine the wait may time out, which must be reported.
+    let said = fs::read_to_string(said).unwrap();
+    assert!(
+        listed.contains(" ready ") || said.contains("runner-1 has not joined yet"),
+        "{listed}{said}"
+    );
+}
+
 /// It ended as a removed manager does, and was started again for ever. The next `quorate dev` waited for it for ever.
 #[test]
 fn a_removed_manager_stays_down() {
