@@ -17,6 +17,9 @@ use crate::{
 /// Between two looks, at least.
 const PERIOD: Duration = Duration::from_millis(100);
 
+/// Between two scans for replicas outside their namespace's selector. No index has them, and no watched table changes with a selector.
+const SCAN: Duration = Duration::from_secs(2);
+
 /// A rebalance ends when budgets have let it begin nothing for so long.
 const STUCK: Duration = Duration::from_secs(600);
 
@@ -37,24 +40,29 @@ pub(super) async fn run<R: StateHandle>(replica: R, rebalancing: Rebalancing) {
     ]));
     let (mut clock, mut weighed, mut rest) = (LogClock::new(), Instant::now(), PERIOD);
     let by_itself = !rebalancing.every.is_zero();
+    let mut scanned = Instant::now();
     loop {
         sleep(rest).await;
         applied.mark_unchanged();
         let (state, began) = (replica.state(), Instant::now());
         let weighs = by_itself && weighed.elapsed() >= rebalancing.every;
         let is_calm = state.moving().next().is_none() && state.rebalance().is_none();
-        if is_calm && !weighs && state.draining().next().is_none() && !state.awaits_handovers() {
+        let is_scan_due = scanned.elapsed() >= SCAN;
+        scanned = if is_scan_due { began } else { scanned };
+        let scans = is_scan_due && state.has_namespace_selectors();
+        if is_calm && !weighs && !scans && state.draining().next().is_none() && !state.awaits_handovers() {
             drop(state);
             tokio::select! {
                 _ = applied.changed() => {}
                 () = sleep_until(weighed + rebalancing.every), if by_itself => {}
+                () = sleep_until(scanned + SCAN) => {}
             }
             continue;
         }
         weighed = if weighs { began } else { weighed };
         let wanted = (weighs && is_calm).then_some(rebalancing.max_moves);
         let state = state.at(clock.now(&state, replica.wall()));
-        let Ok(commands) = run_blocking(move || look(&state, wanted)).await else {
+        let Ok(commands) = run_blocking(move || look(&state, wanted, scans)).await else {
             return;
         };
         // Plans take a tenth of a processor at most, however long something stays in the way.
@@ -69,9 +77,13 @@ pub(super) async fn run<R: StateHandle>(replica: R, rebalancing: Rebalancing) {
 }
 
 /// What is to be proposed now. With `wanted` a rebalance of so many moves is begun, if it would move anything.
-fn look(state: &State, wanted: Option<u32>) -> Vec<Command> {
+/// With `scans`, it also moves the replicas that their namespace's selector excludes.
+fn look(state: &State, wanted: Option<u32>, scans: bool) -> Vec<Command> {
     let mut commands = plan::handovers(state);
     commands.extend(plan::drains(state));
+    if scans {
+        commands.extend(plan::selector_moves(state));
+    }
     match (state.rebalance(), wanted) {
         (Some(rebalance), _) => commands.extend(go_on(state, rebalance)),
         (None, Some(max_moves)) if !plan::rebalance(state, 1).moves.is_empty() => {

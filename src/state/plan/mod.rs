@@ -39,7 +39,11 @@ pub use self::{
     pool::{Demand, demands, replacement},
 };
 #[doc(hidden)]
-pub use self::{failover::failover, migrations::departure::departure, pool::growths};
+pub use self::{
+    failover::failover,
+    migrations::{departure::departure, selector::selector_moves},
+    pool::growths,
+};
 
 #[cfg(test)]
 mod namespace_tests;

@@ -223,3 +223,23 @@ fn a_preempted_agent_does_not_learn_a_foreign_name() {
         .unwrap();
     assert_eq!(bench.agent(1).reason, "preempted by a higher-priority agent");
 }
+
+#[test]
+fn a_pool_grows_for_a_replica_that_a_new_selector_excludes() {
+    let mut bench = with_namespaces(with_engine(4));
+    bench.ready_with(900, "", 1_000);
+    deploy(&mut bench, 1, "shop-web");
+    assert!(bench.place(1, 900));
+    bench.runners_report();
+    let spec =
+        json!({"name": "p", "engines": ["e1"], "image": "image", "max": 2, "labels": {"team": "shop"}});
+    let spec = serde_json::from_value(spec).unwrap();
+    bench
+        .apply(Command::Pool(PoolCommand::Create { id: POOL, spec }))
+        .unwrap();
+    assert!(demands(&Arc::new(bench.state.clone())).is_empty());
+    bench
+        .put_namespace("shop", json!({"containers": "team=shop"}))
+        .unwrap();
+    assert_eq!(demands(&Arc::new(bench.state.clone()))[&POOL].containers, 1);
+}

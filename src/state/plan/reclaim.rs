@@ -8,7 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use super::pool::{image_of, is_coming};
+use super::{
+    migrations::selector::misplaced,
+    pool::{image_of, is_coming},
+};
 use crate::{
     command::PoolStep,
     model::{Container, Pool},
@@ -64,7 +67,8 @@ pub(super) fn reclaim(state: &State, pool: &Pool) -> Option<PoolStep> {
     None
 }
 
-/// A state in which the replicas that a drain can't move, or a roll-out can't replace, wait for a container, as others do.
+/// A state in which the replicas that a drain can't move, a roll-out can't replace, or a namespace's selector excludes, wait for a
+/// container, as others do.
 pub(super) fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     let is_stuck = |one: &&Arc<Container>| one.drain.as_ref().is_some_and(|drain| drain.obstacle.is_some());
     let stranded = state
@@ -75,6 +79,7 @@ pub(super) fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     // A placement may be both, and must be ended only once.
     let stranded: BTreeMap<_, _> = stranded
         .chain(state.held_back())
+        .chain(misplaced(state))
         .map(|one| (one.id, one))
         .collect();
     stranded

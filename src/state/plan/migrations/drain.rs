@@ -52,7 +52,7 @@ pub fn drains(state: &State) -> Vec<MigrationCommand> {
         let staying = state.staying_in(container.id);
         let (jobs, others): (Vec<_>, Vec<_>) = staying.partition(|one| state.awaits_job(one, state.now()));
         for source in others {
-            match plan_move(&mut supposed, source, &mut stopped) {
+            match plan_move(&mut supposed, source, MigrationCause::Drain, &mut stopped) {
                 Ok(begin) => commands.push(begin),
                 Err(why) => obstacle = obstacle.or_else(|| words(state, source, &why)),
             }
@@ -105,9 +105,10 @@ pub fn handovers(state: &State) -> Vec<MigrationCommand> {
     state.giving_way().into_iter().filter_map(plan).collect()
 }
 
-fn plan_move(
+pub(super) fn plan_move(
     supposed: &mut State,
     source: &Arc<Placement>,
+    cause: MigrationCause,
     stopped: &mut BTreeMap<AgentId, String>,
 ) -> Result<MigrationCommand, String> {
     let replica = source.replica;
@@ -128,7 +129,7 @@ fn plan_move(
         replica,
         from: source.container,
         to,
-        cause: MigrationCause::Drain,
+        cause,
     });
     let begun = supposed.simulate(&Command::Migration(begin.clone()));
     begun.map(|_| begin).map_err(|rejection| rejection.to_string())

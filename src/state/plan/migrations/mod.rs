@@ -1,4 +1,4 @@
-//! Chooses which replicas of agents to move next, and to which containers, for drains, rollouts, preemptions and rebalances.
+//! Chooses which replicas of agents to move next, and to which containers, for drains, rollouts, preemptions, rebalances and selectors.
 
 #[doc(hidden)]
 pub mod departure;
@@ -6,5 +6,6 @@ pub(super) mod drain;
 #[cfg(test)]
 mod job_tests;
 pub(super) mod rebalance;
+pub(super) mod selector;
 #[cfg(test)]
 pub(super) mod tests;

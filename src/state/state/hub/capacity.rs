@@ -2,6 +2,9 @@
 //!
 //! The last quarter of the hub is reserved for nearly empty mailboxes. A mailbox may use only a fraction of the reserve that is
 //! still free, so any number of unread mailboxes leave capacity for one that is read.
+//!
+//! For a mailbox outside all namespaces, the unused part of each quota `mailbox_bytes` counts as used. A message within such a quota
+//! may use all of the hub.
 
 use std::ops::{Add, Sub};
 
@@ -60,10 +63,17 @@ pub(super) struct FanOut {
     all: u64,
     /// An empty mailbox competes only with these, so that stuck subscribers do not reduce its share.
     empty: u64,
+    /// The bytes that are reserved for the quotas of namespaces. Summing them visits every namespace, so it is done once per message.
+    reserved: u64,
 }
 
 impl FanOut {
-    pub(super) const ONE: Self = Self { all: 1, empty: 1 };
+    /// For replies, the timers of keys and messages from JetStream, which may take reserved room.
+    pub(super) const ONE: Self = Self {
+        all: 1,
+        empty: 1,
+        reserved: 0,
+    };
 }
 
 impl State {
@@ -96,13 +106,18 @@ impl State {
     }
 
     pub(super) fn fan_out(&self, recipients: &[MailboxId]) -> FanOut {
+        let reserved = self.reserved_hub_bytes();
         if recipients.len() == 1 {
-            return FanOut::ONE;
+            return FanOut {
+                reserved,
+                ..FanOut::ONE
+            };
         }
         let empty = recipients.iter().filter(|id| self.usage_of(id).messages == 0);
         FanOut {
             all: recipients.len() as u64,
             empty: empty.count() as u64,
+            reserved,
         }
     }
 
@@ -118,6 +133,13 @@ impl State {
             MAX_HUB_BYTES.saturating_sub(self.hub_totals().bytes),
             message.post.weight(),
         );
+        let free = match (fan_out.reserved > 0).then(|| self.namespace_of_mailbox(id)) {
+            Some(None) => free.saturating_sub(fan_out.reserved),
+            // Nearly empty mailboxes may have used the last quarter, and that must not reduce a quota.
+            Some(Some(namespace)) if weight <= self.unused_mailbox_quota(namespace) => return weight <= free,
+            // The share of any other namespace has left the reserved room free already.
+            _ => free,
+        };
         if weight + KEPT_FOR_SMALL <= free {
             return true;
         }
@@ -146,9 +168,13 @@ impl State {
             .address_of(id)
             .filter(|_| self.fits_cluster(id, message, fan_out))
         else {
+            let quotas = match fan_out.reserved {
+                0 => String::new(),
+                bytes => format!(", and {bytes} more for the unused quotas `mailbox_bytes` of namespaces"),
+            };
             return HubErrorKind::MailboxFull.because(format!(
                 "all mailboxes together are limited to {MAX_HUB_BYTES} bytes, of which the last {KEPT_FOR_SMALL} are reserved \
-                 for nearly empty mailboxes: run `quorate hub mailbox` to see their usage"
+                 for nearly empty mailboxes{quotas}: run `quorate hub mailbox` to see their usage"
             ));
         };
         // A subscriber with another prefix may be in a namespace that the sender must not learn of.

@@ -4,13 +4,14 @@
 //! namespaces. The tenant stays until the container is removed, because processes leave files and logs behind. Nothing is recorded
 //! in a cluster without namespaces, or for the containers of a service, which have only one agent anyway.
 //!
-//! Creating a namespace moves no replica. One that shares a container leaves it the next time that it is replaced.
+//! A tenant moves no replica. One that shares a container leaves it the next time that it is replaced.
 
 use std::sync::Arc;
 
+use super::owned;
 use crate::{
     model::{
-        AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
+        Agent, AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
         Placement, Scope, split_image_key,
     },
     state::State,
@@ -25,6 +26,26 @@ impl State {
     pub(crate) fn admits_tenant(&self, container: ContainerId, namespace: Option<&NamespaceName>) -> bool {
         let tenant = self.tenants.get(&container);
         tenant.is_none_or(|tenant| tenant.as_ref() == namespace)
+    }
+
+    /// The namespaces whose selector also applies to running replicas. There are none before version 4.
+    pub(crate) fn namespaces_with_selector(&self) -> impl Iterator<Item = &Arc<Namespace>> {
+        let all = self.namespaces.values();
+        all.filter(move |one| self.is_v4() && !one.spec.containers.is_empty())
+    }
+
+    /// Whether a selector of a namespace may require a replica to move.
+    #[doc(hidden)]
+    pub fn has_namespace_selectors(&self) -> bool {
+        self.namespaces_with_selector().next().is_some()
+    }
+
+    /// The agents of a namespace, by name.
+    pub(crate) fn agents_owned_by<'a>(
+        &'a self,
+        name: &'a NamespaceName,
+    ) -> impl Iterator<Item = &'a Arc<Agent>> {
+        owned(&self.index.agent_names, name, None).filter_map(move |(_, id)| self.agent(*id))
     }
 
     /// The first term of a namespace's selector that a container does not meet.

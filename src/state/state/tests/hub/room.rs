@@ -61,3 +61,24 @@ fn a_subscriber_that_keeps_up_gets_every_broadcast() {
         assert_eq!(received.sum::<usize>(), expected);
     }
 }
+
+#[test]
+fn mailboxes_outside_namespaces_leave_room_for_the_quota_of_a_team() {
+    const QUOTA: u64 = MAX_HUB_BYTES / 2;
+    for version in [3, 4] {
+        let mut bench = with_stuck_subscribers(version);
+        let spec = json!({"quota": {"mailbox_bytes": QUOTA}});
+        bench.put_namespace("shop", spec).unwrap();
+        for n in 0..2400 {
+            send(&mut bench, &format!("inbox:i{}", n % 600), 300_000);
+        }
+        assert!(send(&mut bench, "a2", 1));
+        // Two messages for each inbox, because the second one cannot use the reserve for nearly empty mailboxes.
+        let fits_all = (0..QUOTA >> 22).all(|n| {
+            let name = format!("shop-{n}");
+            bench.inbox_with(&name, &[], json!({})).unwrap();
+            (0..2).all(|_| send(&mut bench, &format!("inbox:{name}"), 2_000_000))
+        });
+        assert_eq!(fits_all, version == 4);
+    }
+}

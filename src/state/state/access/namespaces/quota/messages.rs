@@ -28,14 +28,25 @@ impl State {
         }
     }
 
-    /// The share of a namespace without a quota that holds `used` bytes of messages.
-    pub(super) fn share_of_hub(&self, used: u64) -> u64 {
+    /// The unused part of all quotas `mailbox_bytes`. Nothing is reserved while they add up to more than the hub can keep.
+    pub(in crate::state) fn reserved_hub_bytes(&self) -> u64 {
         let reserved = self.reserved(|quota, usage| (quota.mailbox_bytes, usage.mailbox_bytes));
-        let unused = if reserved.limits <= SHARED_BYTES {
+        if self.is_v4() && reserved.limits <= SHARED_BYTES {
             reserved.unused
         } else {
             0
-        };
+        }
+    }
+
+    /// The unused part of a namespace's quota `mailbox_bytes`, or 0 if it has none.
+    pub(in crate::state) fn unused_mailbox_quota(&self, namespace: &Namespace) -> u64 {
+        let limit = namespace.spec.quota.mailbox_bytes.unwrap_or(0);
+        limit.saturating_sub(self.namespace_mailbox_bytes(namespace.name.as_str()))
+    }
+
+    /// The share of a namespace without a quota that holds `used` bytes of messages.
+    pub(super) fn share_of_hub(&self, used: u64) -> u64 {
+        let unused = self.reserved_hub_bytes();
         share_of(SHARED_BYTES - unused, self.hub_totals().bytes, used).max(MIN_SHARE)
     }
 
