@@ -1,7 +1,7 @@
 //! An engine, a runner and a joiner that are hostile, and a crowd of strangers: all at once.
 //!
-//! What that costs everybody else is measured by `make measure`. `make test` looks that it costs no leader, no write and no more
-//! memory than `SECURITY.md` says. It runs alone, because the load of other tests can cause an election too.
+//! What that costs everybody else is measured by `make measure`. `make test` looks that it costs no leader, no write and only
+//! bounded memory. It runs alone, because the load of other tests can cause an election too.
 
 use std::{
     process::Command,

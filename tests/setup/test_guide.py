@@ -91,6 +91,8 @@ class Guide(unittest.TestCase):
         machine.copy(next(self.home.glob("quorate_*.deb")))
         machine.copy(self.pebble.ca)
         machine.run(block(GUIDE, "apt install")[0][1])
+        # Otherwise an unattended upgrade of a library restarts all managers and runners.
+        machine.run("grep -q quorate /etc/needrestart/conf.d/quorate.conf")
         return machine
 
     def follow(self, name, line):

@@ -121,6 +121,31 @@ async fn every_kind_of_output_follows_a_save_of_the_writes_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn partial_output_and_a_reply_follow_a_save_of_the_writes_before_them() {
+    let scene = Scene::new().await;
+    let headers = [("content-type", "application/json")];
+    let request = Body::from(json!({"to": "app", "text": "work"}).to_string());
+    let replied = scene
+        .operator
+        .send("POST", "/api/v1/hub/request", &headers, request);
+    let reply = async {
+        let received = scene.post("/v1/hub/receive", json!({"wait_seconds": 30})).await;
+        let message = &received.seen()["messages"][0];
+        let (number, attempt) = (&message["number"], &message["attempt"]);
+        let partial = json!({"number": number, "attempt": attempt, "index": 0, "chunks": ["half"]});
+        let reply = json!({"to": format!("reply:{number}"), "text": "done"});
+        for (path, body) in [("/v1/hub/output", partial), ("/v1/hub/send", reply)] {
+            scene.write(path).await;
+            assert!(!scene.is_saved(path).await, "{path}");
+            scene.post(path, body).await.seen();
+            assert!(scene.is_saved(path).await, "{path}");
+        }
+    };
+    let (replied, ()) = tokio::join!(replied, reply);
+    assert_eq!(Answer::of(replied).await.seen()["text"], "done");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_delivered_while_saves_fail_and_the_status_says_why() {
     let scene = Scene::new().await;
     let number = scene.hold_message().await;

@@ -3,8 +3,8 @@
 //! Managers and runners are identified by their public keys, which are in the replicated state; a certificate only introduces a
 //! key. A stolen CA key therefore cannot be used to impersonate them, a removed manager is rejected whatever it presents, and
 //! managers that were all down for a year can reconnect: the issuer and expiry of a manager's certificate matter only until its
-//! key is pinned. A runner's certificate must also be unexpired. Its lifetime is short, so that a stolen key soon becomes useless.
-//! A runner with an expired certificate can only request a new one, which `session` enforces.
+//! key is pinned. A runner's certificate must also be unexpired. With an expired one it can only request a new one, which
+//! `session` grants or rejects.
 
 use std::fmt;
 use std::sync::Arc;
