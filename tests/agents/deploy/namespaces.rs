@@ -45,3 +45,27 @@ async fn one_project_runs_in_two_namespaces_with_their_own_secrets() {
     let theft = "deploy web --secret /prod-db=DB --token-file staging --namespace staging";
     stage.fails(theft, 7, "outside namespace `staging`").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_and_its_files_leave_a_container_that_the_namespace_excludes() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    for name in ["a", "b"] {
+        stage
+            .ok(&format!("container label {name} --label id={name}"))
+            .await;
+    }
+    stage.ok("namespace create shop --containers id=a").await;
+    stage
+        .ok("agent deploy --name shop-db --state-dir --wait -- sleep 1000")
+        .await;
+    let exec = "agent exec shop-db -- cd $QUORATE_STATE_DIR;";
+    stage.ok(&format!("{exec} echo kept >notes")).await;
+
+    stage.ok("namespace update shop --containers id=b").await;
+    let has_moved = async || {
+        let agent = stage.running("shop-db").await;
+        agent.replicas[0].container_name.as_deref() == Some("b")
+    };
+    stage.cluster.eventually("the move", has_moved).await;
+    assert_eq!(stage.ok(&format!("{exec} cat notes")).await, "kept\n");
+}

@@ -286,10 +286,7 @@ fn exceeded(view: &NamespaceView) -> Option<String> {
     let all = view.exceeded.as_ref().filter(|all| all.count > 0)?;
     let rows = all.first.iter().map(|one| {
         let status = match (one.setting.as_str(), one.in_effect) {
-            ("containers", _) => format!(
-                "still runs there; `quorate agent restart {}` moves it",
-                one.object
-            ),
+            ("containers", _) => "still runs there, until it can move to a container that matches".to_owned(),
             (_, true) => "still in effect, until it is removed from the spec".to_owned(),
             ("users", false) => "withdrawn; the agent does not run".to_owned(),
             ("max_priority", false) => format!("withdrawn; it has priority {}", view.spec.max_priority),
