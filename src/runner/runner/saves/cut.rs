@@ -327,7 +327,8 @@ impl Tracker {
                 .map(|(_, path)| path)
                 .chain([&*scanner.root]),
         );
-        let before = std::mem::replace(&mut self.usage, Usage::find(&roots, shims));
+        let usage = self.usage.renew(&roots, shims);
+        let before = std::mem::replace(&mut self.usage, usage);
         self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();
         if before.is_unknown || self.usage.is_unknown {
             scanner.mark_all(Check::Content);

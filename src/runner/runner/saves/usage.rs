@@ -28,10 +28,12 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Inspects the descendants of the shims. `roots` are the canonical paths of the saved directories. Blocks.
-    pub(super) fn find(roots: &[&Path], shims: Vec<i32>) -> Self {
+    /// Inspects the descendants of the shims again. `roots` are the canonical paths of the saved directories. Blocks.
+    pub(super) fn renew(&self, roots: &[&Path], shims: Vec<i32>) -> Self {
         let mut usage = Self::default();
         let (mut processes, mut seen) = (shims.clone(), BTreeSet::new());
+        // The processes are usually those of the last inspection, and then one walk is enough.
+        processes.extend(self.clocks.iter().map(|(pid, _)| *pid));
         // The clocks are read before the children are listed, so that a later child shows in its parent's time.
         for _ in 0..2 {
             usage.clocks.extend(
@@ -43,7 +45,13 @@ impl Usage {
             for shim in &shims {
                 visit_descendants(Path::new("/proc"), *shim, |pid| processes.push(pid));
             }
+            if processes.iter().all(|pid| seen.contains(pid)) {
+                break;
+            }
         }
+        // The id of a process that has ended may belong to any other by now.
+        let current = BTreeSet::from_iter(shims.iter().chain(&processes));
+        usage.clocks.retain(|(pid, _)| current.contains(pid));
         for pid in processes {
             usage.clocks.extend(seen.insert(pid).then_some((pid, None)));
             let proc = Path::new("/proc").join(pid.to_string());
@@ -162,10 +170,23 @@ mod tests {
                 .spawn()
                 .unwrap();
             shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-            let usage = Usage::find(&[&root], vec![shim.id().cast_signed()]);
+            let usage = Usage::default().renew(&[&root], vec![shim.id().cast_signed()]);
             shim.wait().unwrap();
             usage.silent.len()
         });
         assert_eq!(silent, [0, 1]);
+    }
+
+    #[test]
+    fn a_process_that_is_no_longer_a_descendant_is_forgotten() {
+        let mut shim = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let (pid, stranger) = (shim.id().cast_signed(), std::process::id().cast_signed());
+        let before = Usage {
+            clocks: vec![(stranger, None)],
+            ..Usage::default()
+        };
+        let usage = before.renew(&[], vec![pid]);
+        shim.wait().unwrap();
+        assert_eq!(Vec::from_iter(usage.clocks.iter().map(|(pid, _)| *pid)), [pid]);
     }
 }
