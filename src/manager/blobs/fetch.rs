@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -15,17 +15,13 @@ use crate::{
     consensus::FetchStatusRequest,
     model::{Blob, ManagerId, Revision, error_chain},
     peers::{ConnectionKind, PeerRequest, QuestionId},
-    task::spawn_boxed,
 };
 
 /// Blobs that a manager fetches at a time.
 pub(super) const AT_ONCE: usize = 8;
 
 /// For one part, or for a small blob.
-const ANSWER: Duration = Duration::from_secs(10);
-
-/// The slowest transfer that is waited for, in bytes a second.
-const SLOWEST: u64 = 512 << 10;
+pub(super) const ANSWER: Duration = Duration::from_secs(10);
 
 /// The most parts of one blob that are requested together.
 const WINDOW: u64 = 3;
@@ -121,47 +117,20 @@ impl Blobs {
     /// Has the others fetch a blob that this manager has just stored, and waits for a quorum of voters. Gives the revision that they
     /// keep it as of.
     pub(super) async fn replicate(self: &Arc<Self>, blob: Blob) -> Result<Revision, BlobError> {
-        let (status, as_of) = (self.consensus.status(), self.consensus.state().revision());
+        let as_of = self.consensus.state().revision();
         if !self.store.note_pin(blob.id, as_of) {
             return Err(BlobError::Missing(blob.id));
         }
-        let votes = |id| usize::from(status.managers.get(&id).is_some_and(|one| one.voter));
-        let voters: usize = status.managers.keys().map(|id| votes(*id)).sum();
-        let limit = ANSWER + Duration::from_secs(blob.bytes / SLOWEST);
         let checksum = self
             .store
             .checksum(blob.id)
             .filter(|_| self.consensus.objects().is_v4());
-        // Each request is a task, so that it continues after the quorum is reached.
-        let ask = |id: ManagerId| {
-            let (peers, kind, request) = (
-                self.peers.clone(),
-                ConnectionKind::BLOBS,
-                ReplicateRequest { blob, as_of },
-            );
-            spawn_boxed(async move {
-                let response = match checksum {
-                    Some(checksum) => {
-                        peers
-                            .ask_on(kind, id, &ReplicateVerifiedRequest(request, checksum), limit)
-                            .await
-                    }
-                    None => peers.ask_on(kind, id, &request, limit).await,
-                };
-                (id, response)
-            })
+        let request = ReplicateRequest { blob, as_of };
+        let copies = match checksum {
+            Some(checksum) => self.request_copies(blob, ReplicateVerifiedRequest(request, checksum)),
+            None => self.request_copies(blob, request),
         };
-        let mut asked: FuturesUnordered<_> = self.peers.others().into_keys().map(ask).collect();
-        let (mut have, mut failures) = (votes(status.id), Vec::new());
-        while have <= voters / 2 {
-            match asked.next().await {
-                Some(Ok((id, Ok(())))) => have += votes(id),
-                Some(Ok((id, Err(error)))) => failures.push(format!("manager {id}: {error}")),
-                Some(Err(error)) => failures.push(error.to_string()),
-                None => return Err(BlobError::NoQuorum(failures.join("; "))),
-            }
-        }
-        Ok(as_of)
+        copies.await_quorum().await.map(|()| as_of)
     }
 
     /// Fetches a blob that the state names. The leader has most to do, and is asked after the others, unless it was the last one to help.

@@ -8,6 +8,8 @@
 //!      deleted <── no entry references it, or ever will <── the other managers fetch it <────┘
 //! ```
 //!
+//! A small blob is sent to the other managers while this one syncs it.
+//!
 //! Guarantees:
 //!
 //! - A blob is on a quorum of disks before an entry that references it is proposed, so it survives a power failure of all managers.
@@ -22,6 +24,7 @@
 //! This module does not interpret blobs or authorize access to them.
 
 mod checksum;
+mod copies;
 mod fetch;
 mod loss;
 mod parts;
@@ -63,7 +66,7 @@ pub use crate::model::BlobCounts;
 use crate::{
     command::Stored,
     consensus::{Consensus, Fatal, Halt},
-    model::{Blob, BlobId, hub::Extent},
+    model::{Blob, BlobId, Revision, hub::Extent},
     peers::Peers,
     state::State,
 };
@@ -133,6 +136,7 @@ impl Blobs {
             running_digests: RunningDigests::default(),
         });
         blobs.answer_peers();
+        blobs.answer_pushes();
         blobs.answer_removal_checks();
         Ok(blobs)
     }
@@ -181,10 +185,15 @@ impl Blobs {
     pub async fn store(self: &Arc<Self>, upload: Upload) -> Result<Stored, BlobError> {
         let blob = upload.finish(self.consensus.state().revision()).await?;
         let fresh = self.store.mark_fresh(blob.id);
-        let mut as_of = self.replicate(blob).await?;
+        let as_of = self.replicate(blob).await?;
         drop(fresh);
+        self.stored(blob, as_of).await
+    }
+
+    /// Describes a blob that a quorum keeps as of a revision.
+    async fn stored(self: &Arc<Self>, blob: Blob, mut as_of: Revision) -> Result<Stored, BlobError> {
         if as_of < self.consensus.objects().collected() {
-            // It took long. Those who have it say so at once this time.
+            // That revision has become too old for an entry. Managers that still have the blob respond at once.
             as_of = self.replicate(blob).await?;
         }
         let quota = self.quota;
@@ -201,7 +210,12 @@ impl Blobs {
         let hashed = content.clone();
         let (id, checksum) = blocking(move || Checksum::with_id(&*hashed)).await?;
         let bytes = checksum.bytes;
-        let mut upload = self.upload(uploader(id), Blob { id, bytes }).await?;
+        let blob = Blob { id, bytes };
+        let mut upload = self.upload(uploader(id), blob).await?;
+        if self.may_push(blob) {
+            let as_of = self.push(upload, (blob, checksum), content).await?;
+            return self.stored(blob, as_of).await;
+        }
         upload.restart();
         upload.write(content).await?;
         upload.checksum = Some(checksum);

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{BlobError, PART, Upload, Uploader, fetch::append_parts, store::Store};
+use super::{BlobError, Checksum, PART, Upload, Uploader, fetch::append_parts, store::Store};
 use crate::model::{Blob, PlacementId, Revision, digest};
 
 const RUNNER: Uploader = Uploader::Runner(PlacementId(1));
@@ -179,4 +179,20 @@ async fn a_copy_is_verified_with_the_checksum_of_its_sender() {
         upload.checksum = sender.checksum(blob.id);
         assert_eq!(upload.finish(1).await.is_ok(), is_kept);
     }
+}
+
+#[tokio::test]
+async fn a_pushed_blob_is_kept_only_if_it_is_intact() {
+    let (_dir, store) = store().await;
+    let (blob, (_, checksum)) = (named(b"whole"), Checksum::with_id(&b"whole"[..]).unwrap());
+    for (content, is_kept) in [("whale", false), ("who", false), ("whole", true)] {
+        let upload = begin(&store, blob, b"wh").await;
+        let kept = upload.finish_with(content.into(), checksum, 1).await;
+        assert_eq!(
+            (kept.is_ok(), store.has(blob.id)),
+            (is_kept, is_kept),
+            "{content}"
+        );
+    }
+    assert!(store.is_intact_on_disk(blob).await.unwrap());
 }

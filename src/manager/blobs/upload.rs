@@ -157,6 +157,35 @@ impl Upload {
         Ok(())
     }
 
+    /// Makes `content` durable if it is the whole blob, in one blocking task. It replaces anything that was received before.
+    pub(super) async fn finish_with(
+        mut self,
+        content: Bytes,
+        known: Checksum,
+        as_of: Revision,
+    ) -> Result<(), BlobError> {
+        let (store, blob, earlier) = (self.store, self.blob, self.turn.take());
+        let kept = blocking(move || {
+            drop(earlier);
+            let checksum = checksum::verify(io::Cursor::new(&content), blob.id, Some(known))?;
+            let Some(checksum) = checksum.filter(|checksum| checksum.bytes == blob.bytes) else {
+                return Ok(None);
+            };
+            let partial = Partial {
+                blob,
+                path: store.partial_path(),
+                received: blob.bytes,
+                touched: Instant::now(),
+            };
+            let file = File::create_new(&partial.path)?;
+            file.write_all_at(&content, 0)?;
+            store
+                .keep((&file, &partial.path), (blob, checksum), as_of)
+                .map(Some)
+        });
+        kept.await?.ok_or(BlobError::Mismatch)
+    }
+
     /// Makes the blob durable, if what has come is that blob. Either way the next upload begins anew.
     pub(super) async fn finish(mut self, as_of: Revision) -> Result<Blob, BlobError> {
         let partial = self.turn.take().ok_or(BlobError::Mismatch)?;
