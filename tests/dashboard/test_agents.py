@@ -212,36 +212,36 @@ class Agents(ActionTest):
 
     def test_a_save_is_browsed_and_restored_from_the_timeline(self) -> None:
         def run(script: str) -> str:
-            return self.cluster.cli("agent", "exec", "diary", "--", "sh", "-c", f"cd $QUORATE_STATE_DIR; {script}")
+            return self.cluster.cli("agent", "exec", "memo", "--", "sh", "-c", f"cd $QUORATE_STATE_DIR; {script}")
 
-        self.cluster.deploy("diary", command="sleep", args=["3600"], checkpoint={"directory": True})
-        self.addCleanup(self.client.remove, "diary")
+        self.cluster.deploy("memo", command="sleep", args=["3600"], checkpoint={"directory": True})
+        self.addCleanup(self.client.remove, "memo")
         run("echo good > page")
-        self.cluster.cli("agent", "pause", "diary", "--wait")
-        version = self.client.saves("diary")[-1]["version"]
-        self.cluster.cli("agent", "resume", "diary", "--wait")
+        self.cluster.cli("agent", "pause", "memo", "--wait")
+        version = self.client.saves("memo")[-1]["version"]
+        self.cluster.cli("agent", "resume", "memo", "--wait")
         run("echo bad > page")
-        until("it has saved again", lambda: self.client.saves("diary")[-1]["version"] > version)
+        until("it has saved again", lambda: self.client.saves("memo")[-1]["version"] > version)
 
-        page = self.open("/agents/diary", role="operator")
+        page = self.open("/agents/memo", role="operator")
         expect(page.locator(".stat", has_text="Lag")).to_contain_text(re.compile(r"\d (µs|ms|s)"))
         page.get_by_role("link", name=re.compile(r"^Files .*KiB")).click()
         page.get_by_role("link", name=str(version), exact=True).click()
         page.get_by_role("table", name="Files").get_by_role("button", name="Download").click()
         with page.expect_download() as download:
-            self.submit(page, "Download", f"quorate agent files diary ./page --at {version} --out ./page")
+            self.submit(page, "Download", f"quorate agent files memo ./page --at {version} --out ./page")
         self.assertEqual(download.value.path().read_text(), "good\n")
         self.assert_accessible(page)
 
         # The mark of a minute stands for its last save.
         page.get_by_role("group", name="Last hour").get_by_role("button").last.click()
-        expect(page.get_by_role("dialog")).to_contain_text("quorate agent restore diary --to ")
+        expect(page.get_by_role("dialog")).to_contain_text("quorate agent restore memo --to ")
         page.keyboard.press("Escape")
         choose(page, f"Actions for checkpoint {version}", "Restore")
-        self.submit(page, "Restore", f"quorate agent restore diary --to {version}")
-        expect(page.get_by_text(f"Requested a restore of diary/1 to save {version}.").first).to_be_visible()
+        self.submit(page, "Restore", f"quorate agent restore memo --to {version}")
+        expect(page.get_by_text(f"Requested a restore of memo/1 to save {version}.").first).to_be_visible()
         expect(page.get_by_role("table", name="Checkpoints")).to_contain_text(f"Restored from {version}")
-        self.wait_for_state("diary", "running")
+        self.wait_for_state("memo", "running")
         self.assertEqual(run("cat page"), "good\n")
 
     def test_the_page_has_the_url_and_the_time_of_the_current_generation(self) -> None:
