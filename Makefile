@@ -61,9 +61,10 @@ test-system: static
 	@$(TIERS) test-system --only $(ARGS)
 
 ## The Docker tests of `make test-system`, on a private engine with the containerd image store. It needs root and `make tools`.
+## The engine's network has no route to PyPI, so the tests that install packages with uv are left out.
 test-containerd: static
 	@.ci/prepare containerd
-	@.ci/with-containerd-store $(TIERS) test-system --needing Docker --only $(ARGS)
+	@.ci/with-containerd-store $(TIERS) test-system --needing Docker --without uv --only $(ARGS)
 
 ## Failpoints, floods, the simulation, the quick fault sets and the planted bugs. It needs root and `make tools`.
 test-faults: static

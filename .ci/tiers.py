@@ -181,9 +181,9 @@ def report(outcomes: list[Outcome], left_out: list[Test], steps_left_out: list[s
             print(f"left out: {', '.join(parts)}; run `make {tier}`")
 
 
-def run(tiers: list[str], patterns: list[str], is_sample: bool, need: str | None) -> bool:
+def run(tiers: list[str], patterns: list[str], is_sample: bool, need: str | None, without: str | None) -> bool:
     tests = [test for program in build([*packages(), "--lib", "--bins", "--tests"]) for test in tests_of(program)]
-    chosen = [test for test in tests if test.tier in tiers and (need is None or need in test.marks)]
+    chosen = [test for test in tests if test.tier in tiers and (need is None or need in test.marks) and without not in test.marks]
     if patterns:
         chosen = matching(chosen, patterns)
     if is_sample:
@@ -260,6 +260,7 @@ def main() -> int:
     parser.add_argument("tiers", nargs="*", metavar="TIER", help=", ".join(TIERS))
     parser.add_argument("--only", nargs="*", default=[], metavar="TEXT", help="run only tests whose program or name has a TEXT")
     parser.add_argument("--needing", metavar="TOOL", help="run only tests that need a TOOL, such as Docker")
+    parser.add_argument("--without", metavar="TOOL", help="leave out the tests that need a TOOL")
     parser.add_argument("--sample", action="store_true", help="outside the default tier, run only what CI runs")
     parser.add_argument("--one", metavar="NAME", help="run one test, of any tier")
     arguments = parser.parse_args()
@@ -268,7 +269,7 @@ def main() -> int:
         return 0 if run_one(arguments.one) else 1
     if not arguments.tiers or not set(arguments.tiers) <= set(TIERS):
         parser.error("name a tier, or a test with `make test-one NAME=...`")
-    return 0 if run(arguments.tiers, arguments.only, arguments.sample, arguments.needing) else 1
+    return 0 if run(arguments.tiers, arguments.only, arguments.sample, arguments.needing, arguments.without) else 1
 
 
 if __name__ == "__main__":
