@@ -122,6 +122,8 @@ impl Blobs {
         if blob.bytes > MAX_PUSHED_BYTES {
             return Err(BlobError::Mismatch);
         }
+        // The sender does not wait for a slow disk, so its pushes would otherwise use up the blocking threads here.
+        let _permit = self.fetches.acquire().await;
         let upload = self.upload(Uploader::Manager(blob.id), blob).await?;
         upload.finish_with(request.content, request.checksum, as_of).await
     }
