@@ -45,7 +45,8 @@ impl Usage {
             for shim in &shims {
                 visit_descendants(Path::new("/proc"), *shim, |pid| processes.push(pid));
             }
-            if processes.iter().all(|pid| seen.contains(pid)) {
+            // A process that has exited also needs a second walk: its children may have moved to the shim during the first.
+            if BTreeSet::from_iter(shims.iter().chain(&processes).copied()) == seen {
                 break;
             }
         }
