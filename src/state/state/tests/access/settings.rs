@@ -201,7 +201,7 @@ fn cases() -> Vec<Case> {
                 for command in crate::plan::selector_moves(&bench.state) {
                     bench.apply(Command::Migration(command)).unwrap();
                 }
-                (0..4).for_each(|_| bench.runners_report());
+                (0..5).for_each(|_| bench.runners_report());
                 assert_eq!(bench.agent(1).state, AgentState::Running);
                 bench.agent(1).container == Some(ContainerId(1))
             },
