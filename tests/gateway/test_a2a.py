@@ -7,6 +7,7 @@ from uuid import uuid4
 
 from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
 from harness import until
+from sync_case import assert_sdk_answers_follow_saves, deploy_notes
 
 
 class A2a(GatewayTest):
@@ -104,6 +105,12 @@ class Conversations(GatewayTest):
             lambda: len({self.call("/chat/").headers["Quorate-Target"] for _ in range(8)} - {None}) == 2,
         )
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=1)
+
+    def test_with_sync_a_reply_follows_the_save_of_its_write(self):
+        for kind in ("a2a", "a2a-stream"):
+            with self.subTest(kind):
+                deploy_notes(self, f"notes-{kind}", "a2a")
+                assert_sdk_answers_follow_saves(self, f"notes-{kind}", kind)
 
     def test_a_call_in_flight_survives_an_update(self):
         release = self.cluster.home / "release"

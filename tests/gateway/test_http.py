@@ -13,6 +13,7 @@ from urllib.parse import urlencode, urlsplit
 
 from gateway_case import MANAGERS, GatewayTest
 from harness import until
+from sync_case import assert_answers_follow_saves, deploy_notes
 
 
 class Http(GatewayTest):
@@ -135,6 +136,17 @@ class Http(GatewayTest):
                 self.assertEqual(connection.getresponse().status, 101)
                 connection.sock.sendall(b"hello\n")
                 self.assertEqual(connection.sock.recv(6), b"HELLO\n")
+
+    def test_with_sync_a_server_sent_event_follows_the_save_of_its_write(self):
+        deploy_notes(self, "notes", "http")
+        with self.stream("/notes/?" + urlencode({"triggers": self.cluster.home})) as stream:
+            events = (line.removeprefix(b"data:").strip().decode() for line in stream if line.startswith(b"data:"))
+
+            def ask(name):
+                (self.cluster.home / name).touch()
+                return next(events)
+
+            assert_answers_follow_saves(self, "notes", ask)
 
     def test_a_call_goes_to_the_replica_with_the_fewest_in_flight(self):
         self.deploy_echo("pair", replicas=2)

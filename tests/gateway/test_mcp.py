@@ -7,6 +7,7 @@ import time
 
 from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
 from harness import until
+from sync_case import assert_sdk_answers_follow_saves, deploy_notes
 
 STATELESS, WITH_SESSIONS = "2026-07-28", "2025-11-25"
 ACCEPT = {"Accept": "application/json, text/event-stream"}
@@ -76,6 +77,12 @@ class Mcp(GatewayTest):
         self.assertEqual(self.call("/tools-stdio/mcp", "DELETE", headers=session).status, 200)
         for given in (session["Mcp-Session-Id"], f"{tag}.other", "r9e1.other", "other"):
             self.assertEqual(self.post("tools-stdio", rpc("ping"), {"Mcp-Session-Id": given}).status, 404, given)
+
+    def test_with_sync_a_tool_result_follows_the_save_of_its_write(self):
+        for protocol in ("mcp", "mcp-stdio"):
+            with self.subTest(protocol):
+                deploy_notes(self, f"notes-{protocol}", protocol)
+                assert_sdk_answers_follow_saves(self, f"notes-{protocol}", "mcp", "/mcp")
 
     def test_a_foreign_origin_is_refused(self):
         for origin, status in ((self.urls[0], 200), ("http://other.example", 403), ("null", 403)):
