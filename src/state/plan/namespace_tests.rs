@@ -7,8 +7,8 @@ use serde_json::json;
 use super::pool_tests::{POOL, create, grow, join, policy, pool, step, with_engine, with_full_pool};
 use crate::{
     command::{AgentCommand, Command, PoolCommand, Preemption},
-    model::{AgentId, ContainerId, Desired, Scope},
-    plan::{Planner, Wait, Waits, demands, replacement},
+    model::{AgentId, AgentKind, AgentState, ContainerId, Desired, Scope},
+    plan::{Planner, Wait, Waits, demands, replacement, selector_moves},
     state::{
         State,
         fixture::{StateFixture, replica},
@@ -242,4 +242,50 @@ fn a_pool_grows_for_a_replica_that_a_new_selector_excludes() {
         .put_namespace("shop", json!({"containers": "team=shop"}))
         .unwrap();
     assert_eq!(demands(&Arc::new(bench.state.clone()))[&POOL].containers, 1);
+}
+
+/// `shop-web` runs in container 1, and then its namespace gets a selector that only container 2 meets.
+fn narrowed(version: u16, kind: AgentKind, selector: &str) -> StateFixture {
+    let mut bench = with_namespaces(StateFixture::with_room(1).at_version(version));
+    bench.ready_with(2, "team=shop,platform/arch=arm64", 1_000);
+    let name = "shop-web".parse().unwrap();
+    bench
+        .deploy(1, |spec| (spec.name, spec.kind) = (name, kind))
+        .unwrap();
+    assert!(bench.place(1, 1));
+    bench.runners_report();
+    bench
+        .put_namespace("shop", json!({"containers": selector}))
+        .unwrap();
+    bench
+}
+
+#[test]
+fn a_replica_leaves_a_container_that_a_new_selector_excludes() {
+    let mut bench = narrowed(4, AgentKind::Service, "team=shop");
+    for command in selector_moves(&bench.state) {
+        bench.apply(Command::Migration(command)).unwrap();
+    }
+    (0..5).for_each(|_| bench.runners_report());
+    assert_eq!(bench.agent(1).state, AgentState::Running);
+    assert_eq!(homes(&bench, [1]), [Some(2)]);
+}
+
+#[test]
+fn a_new_selector_moves_no_job_nothing_without_a_target_and_nothing_before_version_4() {
+    for (version, kind, selector) in [
+        (4, AgentKind::Job, "team=shop"),
+        (4, AgentKind::Service, "team=nobody"),
+        (3, AgentKind::Service, "team=shop"),
+    ] {
+        let moves = selector_moves(&narrowed(version, kind, selector).state);
+        assert!(moves.is_empty(), "{version} {kind:?} {selector}");
+    }
+}
+
+#[test]
+fn a_fact_that_a_runner_has_not_reported_yet_moves_no_replica() {
+    let bench = narrowed(4, AgentKind::Service, "platform/arch=arm64");
+    assert!(bench.container(1).assessment.is_none());
+    assert!(selector_moves(&bench.state).is_empty());
 }

@@ -189,23 +189,7 @@ fn cases() -> Vec<Case> {
                 state.yields(victim, &state.agent(AgentId(1)).unwrap().spec)
             },
         },
-        Case {
-            setting: "containers",
-            values: [json!("!team"), json!("team=shop")],
-            fields: json!({}),
-            prepare: |bench| {
-                bench.ready_with(3, "team=shop", 1_000);
-                run(bench);
-            },
-            has_effect: |bench| {
-                for command in crate::plan::selector_moves(&bench.state) {
-                    bench.apply(Command::Migration(command)).unwrap();
-                }
-                (0..5).for_each(|_| bench.runners_report());
-                assert_eq!(bench.agent(1).state, AgentState::Running);
-                bench.agent(1).container == Some(ContainerId(1))
-            },
-        },
+        // The planner moves a replica that is placed already: see `a_replica_leaves_a_container_that_a_new_selector_excludes`.
         Case {
             setting: "containers",
             values: [json!("!team"), json!("team=shop")],
@@ -384,33 +368,6 @@ fn a_replica_outside_a_new_selector_is_listed() {
     bench
         .put_namespace("shop", json!({"containers": "team=shop"}))
         .unwrap();
-    // No container matches, so the replica keeps running.
-    assert!(crate::plan::selector_moves(&bench.state).is_empty());
     let container = &bench.container(1).name;
     assert_eq!(listed(&bench), [format!("shop-web containers {container} true")]);
-}
-
-#[test]
-fn a_new_selector_moves_no_job_and_nothing_before_version_4() {
-    for (version, kind, moves) in [(4, "service", 1), (4, "job", 0), (3, "service", 0)] {
-        let mut bench = in_use(version, json!({}), json!({"kind": kind}));
-        bench.ready_with(3, "team=shop", 1_000);
-        run(&mut bench);
-        bench
-            .put_namespace("shop", json!({"containers": "team=shop"}))
-            .unwrap();
-        assert_eq!(crate::plan::selector_moves(&bench.state).len(), moves);
-    }
-}
-
-#[test]
-fn a_fact_that_a_runner_has_not_reported_yet_moves_no_replica() {
-    let mut bench = in_use(4, json!({}), json!({}));
-    bench.ready_with(3, "platform/arch=arm64", 1_000);
-    run(&mut bench);
-    assert!(bench.container(1).assessment.is_none());
-    bench
-        .put_namespace("shop", json!({"containers": "platform/arch=arm64"}))
-        .unwrap();
-    assert!(crate::plan::selector_moves(&bench.state).is_empty());
 }
