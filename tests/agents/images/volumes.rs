@@ -119,21 +119,26 @@ async fn a_volume_goes_back_to_an_earlier_save() {
 async fn a_restore_fails_and_keeps_a_volume_that_cannot_be_saved() {
     let (project, fixture) = Project::start().await;
     let (stage, name) = (&fixture.stage, &project.name);
-    stage.ok(&format!("deploy {name} --env WORD=one")).await;
+    // The sparse file exceeds the size limit of a save. It appears when the program stops, so only the last save fails.
+    let program = "trap 'truncate -s 100G data/huge; exit' TERM; touch data/a.db; sleep 1000 & wait";
+    let dockerfile = fs::read_to_string(project.dir.join("Dockerfile")).unwrap();
+    project.write(
+        "Dockerfile",
+        &format!("{dockerfile}\nCMD [\"sh\", \"-c\", {program:?}]"),
+    );
+    stage.ok(&format!("deploy {name}")).await;
     let is_saved = async || {
         let listed = stage.ok(&format!("agent checkpoint ls {name} -o json")).await;
         listed.contains(r#""version""#)
     };
     stage.cluster.eventually("a save", is_saved).await;
-    // The sparse file exceeds the size limit of a save.
-    let exec = async |line: &str| stage.ok(&format!("agent exec {name} -- {line}")).await;
-    exec("truncate -s 100G data/huge").await;
 
     let listed = stage.ok(&format!("agent checkpoint ls {name} -o json")).await;
     let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
     let restore = format!("agent restore {name} --to {}", listed["items"][0]["version"]);
     stage.fails(&restore, 1, "was not restored").await;
-    assert_eq!(exec("ls data").await, "a.db\nhuge\n");
+    let files = stage.ok(&format!("agent exec {name} -- ls data")).await;
+    assert_eq!(files, "a.db\nhuge\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
