@@ -27,7 +27,7 @@ OFFERED = {
     "/agents/web/terminal": {"operator": f"{WEB}, Connect"},
     "/agents/web/spec": {"operator": f"{WEB}, Download"},
     "/agents/web/edit": {"operator": "Apply, Discard"},
-    "/agents/counter/checkpoints": {"operator": f"{AGENT}, Migrate, Download"},
+    "/agents/counter/checkpoints": {"operator": f"{AGENT}, Migrate, Download, Restore"},
     "/agents/trainer/placement": {"operator": AGENT},
     KEYS: {"operator": f"{AGENT}, Wake, Delete key, Download, Edit state"},
     "/deploy": {"operator": "Deploy"},
