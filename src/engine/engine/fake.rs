@@ -27,6 +27,7 @@ const OTHERWISE: [Answer; 4] = [
 /// An HTTP server on a loopback port that imitates a Docker Engine.
 pub struct FakeEngine {
     pub url: String,
+    answers: Arc<Mutex<Vec<Answer>>>,
     asked: Arc<Mutex<Vec<String>>>,
     _serving: JoinSet<()>,
 }
@@ -35,7 +36,8 @@ impl FakeEngine {
     pub async fn new(answers: &[Answer]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("tcp://{}", listener.local_addr().unwrap());
-        let answers = [answers, &OTHERWISE].concat();
+        let answers = Arc::new(Mutex::new([answers, &OTHERWISE].concat()));
+        let current = answers.clone();
         let asked = Arc::<Mutex<Vec<String>>>::default();
         let noted = asked.clone();
         let mut serving = JoinSet::new();
@@ -47,7 +49,7 @@ impl FakeEngine {
                     continue;
                 };
                 let fits = |answer: &&Answer| question.starts_with(answer.0);
-                let (_, status, body) = answers.iter().find(fits).unwrap();
+                let (_, status, body) = *current.lock().unwrap().iter().find(fits).unwrap();
                 let events = question.starts_with("GET /events");
                 let head = question.starts_with("HEAD ");
                 let count = {
@@ -76,9 +78,15 @@ impl FakeEngine {
         });
         Self {
             url,
+            answers,
             asked,
             _serving: serving,
         }
+    }
+
+    /// Adds a response, which takes precedence over the others.
+    pub fn respond(&self, answer: Answer) {
+        self.answers.lock().unwrap().insert(0, answer);
     }
 
     pub fn endpoint(&self) -> Endpoint {

@@ -80,6 +80,7 @@ impl PoolEngine {
             .connection
             .call(Step::transfer("loading the uploaded image"), loading)
             .await
+            && !was_loaded_meanwhile(&error)
         {
             if is_lost.load(Ordering::Relaxed) {
                 return Err(PoolError::UploadLost);
@@ -94,6 +95,12 @@ impl PoolEngine {
         let found = self.find(&reference).await?;
         found.map(|_| reference).ok_or(PoolError::UploadDamaged)
     }
+}
+
+/// Whether the containerd image store has rejected a load only because another one created the same image first. `turn` cannot
+/// prevent that if the other load is a previous leader's, or if two workers offer one engine.
+fn was_loaded_meanwhile(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { words, .. } if words.starts_with("AlreadyExists: image "))
 }
 
 fn load_error(error: CallError) -> PoolError {

@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Read as _},
+    sync::Arc,
     time::Duration,
 };
 
@@ -177,6 +178,20 @@ async fn a_failed_load_tells_a_lost_file_from_a_rejected_one() {
         let lost = engine.load(id, files, &turn).await;
         assert!(matches!(lost, Err(PoolError::UploadLost)), "{lost:?}");
     }
+}
+
+#[tokio::test]
+async fn a_load_succeeds_if_a_concurrent_one_has_created_the_image() {
+    let conflict = "{\"error\":\"AlreadyExists: image \\\"a:b\\\": already exists\"}\n";
+    let (fake, engine) = engine(&[("POST /images/load", 200, conflict)]).await;
+    let fake = Arc::new(fake);
+    let other = fake.clone();
+    let ImageFile { bytes, content } = file(b"{}");
+    let appears = move |_: &_| other.respond(answer("GET /images/", &json!({"Id": digest(1)})));
+    let content = content.inspect(appears).boxed();
+    let (files, turn) = (vec![ImageFile { bytes, content }], Mutex::new(()));
+    engine.load(BlobId([1; 32]), Some(files), &turn).await.unwrap();
+    assert!(fake.asked().iter().all(|one| !one.starts_with("DELETE")));
 }
 
 #[test]
