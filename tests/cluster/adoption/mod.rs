@@ -131,7 +131,10 @@ fn for_another_machine(yard: &Yard, image: &str) -> String {
     manifest[0]["RepoTags"] = serde_json::json!([tag]);
     fs::write(&config, about.to_string()).unwrap();
     fs::write(dir.join("manifest.json"), manifest.to_string()).unwrap();
-    let _ = fs::remove_file(dir.join("repositories"));
+    // Newer engines would read the OCI index instead of the edited manifest.
+    for name in ["repositories", "index.json", "oci-layout"] {
+        let _ = fs::remove_file(dir.join(name));
+    }
     yard.images.borrow_mut().push(tag.clone());
     piped(
         Command::new("tar").arg("-C").arg(&dir).args(["-c", "."]),
@@ -150,7 +153,11 @@ async fn where_it_can_not_be_done_the_record_says_why() {
     docker(&["pause", &paused]).unwrap();
     let read_only = yard.run(&["--read-only"], &image, &SLEEP);
     let in_memory = yard.run(&["--read-only", "--tmpfs", "/m:exec"], &image, &SLEEP);
-    let another = yard.run(&[], &for_another_machine(&yard, &image), &SLEEP);
+    let another = yard.run(
+        &["--platform", "linux/arm64"],
+        &for_another_machine(&yard, &image),
+        &SLEEP,
+    );
     // Whoever has its volume too could read the runner's key.
     let volume = unique("volume");
     docker(&["volume", "create", &volume]).unwrap();
