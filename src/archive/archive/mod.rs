@@ -13,6 +13,7 @@ mod unpack;
 use std::{
     fs::File,
     io::{self, Read, Seek, SeekFrom},
+    os::unix::fs::FileExt,
     panic::resume_unwind,
     path::{Component, Path, PathBuf},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
@@ -146,18 +147,39 @@ pub fn resume_digest_during<T>(
     prefix: &Digest,
     work: impl FnOnce() -> T,
 ) -> (io::Result<Blob>, T) {
+    match File::open(path) {
+        Ok(file) => digest_file_during(&file, prefix, work),
+        Err(error) => (Err(error), work()),
+    }
+}
+
+/// Like [`resume_digest_during`], for an open file. Its position is not used, so `work` may write through the same handle.
+#[doc(hidden)]
+pub fn digest_file_during<T>(
+    file: &File,
+    prefix: &Digest,
+    work: impl FnOnce() -> T,
+) -> (io::Result<Blob>, T) {
+    let hash = |work_ended| {
+        let (mut digest, offset) = (prefix.clone(), prefix.bytes());
+        digest.read_to_end(GrowingFile {
+            file,
+            offset,
+            work_ended,
+        })?;
+        Ok(digest.finish())
+    };
     thread::scope(|scope| {
         let (working, work_ended) = mpsc::channel();
-        let hash = move || extend_digest(path, prefix, |file| GrowingFile { file, work_ended });
-        let hashing = thread::Builder::new().spawn_scoped(scope, hash);
+        let hashing = thread::Builder::new().spawn_scoped(scope, move || hash(work_ended));
         let done = work();
         drop(working);
-        let digest = match hashing {
+        let blob = match hashing {
             Ok(hashing) => hashing.join().unwrap_or_else(|cause| resume_unwind(cause)),
-            // The container may be at its limit of processes.
-            Err(_) => extend_digest(path, prefix, |file| file),
+            // The container may be at its limit of processes. This channel is closed already.
+            Err(_) => hash(mpsc::channel().1),
         };
-        (digest.map(Digest::finish), done)
+        (blob, done)
     })
 }
 
@@ -175,20 +197,23 @@ pub fn extend_digest<R: Read>(
 }
 
 /// A file that may grow until the channel is closed.
-struct GrowingFile {
-    file: File,
+struct GrowingFile<'a> {
+    file: &'a File,
+    offset: u64,
     work_ended: Receiver<()>,
 }
 
-impl Read for GrowingFile {
+impl Read for GrowingFile<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut has_ended = false;
         loop {
-            if let read @ 1.. = self.file.read(buffer)? {
+            let read = self.file.read_at(buffer, self.offset)?;
+            if read > 0 || has_ended {
+                self.offset += read as u64;
                 return Ok(read);
             }
-            if self.work_ended.recv_timeout(Duration::from_millis(5)) != Err(RecvTimeoutError::Timeout) {
-                return self.file.read(buffer);
-            }
+            has_ended =
+                self.work_ended.recv_timeout(Duration::from_millis(5)) != Err(RecvTimeoutError::Timeout);
         }
     }
 }

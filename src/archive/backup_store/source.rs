@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Seek, Write},
     os::fd::AsRawFd,
     path::{Path, PathBuf},
 };
@@ -37,11 +37,11 @@ pub enum SourceError {
 /// A backup that can be read as a local file.
 #[doc(hidden)]
 pub struct Source {
-    /// The path to read. For a download, it is valid while this value lives.
+    /// The path to read. For a download, it is valid only on Linux, and while this value lives.
     pub path: PathBuf,
     /// The path or URL to show.
     pub name: String,
-    _download: Option<File>,
+    download: Option<File>,
 }
 
 impl Source {
@@ -66,8 +66,16 @@ impl Source {
         Ok(Self {
             name: path.display().to_string(),
             path,
-            _download: None,
+            download: None,
         })
+    }
+
+    /// Opens the backup, on any system.
+    pub fn open(&self) -> io::Result<File> {
+        match &self.download {
+            Some(file) => file.try_clone().and_then(|mut file| file.rewind().map(|()| file)),
+            None => File::open(&self.path),
+        }
     }
 
     async fn download(
@@ -99,7 +107,7 @@ impl Source {
         Ok(Self {
             path: format!("/proc/self/fd/{}", file.as_raw_fd()).into(),
             name,
-            _download: Some(file),
+            download: Some(file),
         })
     }
 }

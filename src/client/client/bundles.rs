@@ -97,6 +97,17 @@ impl Client {
         progress: impl Fn(u64),
     ) -> Result<u64, UploadError> {
         let file = Arc::new(tokio::fs::File::open(file).await?.into_std().await);
+        self.upload_open_bundle(file, whole, progress).await
+    }
+
+    /// Like [`Self::upload_bundle`], for an open file, which may have no name.
+    #[doc(hidden)]
+    pub async fn upload_open_bundle(
+        &self,
+        file: Arc<std::fs::File>,
+        whole: Blob,
+        progress: impl Fn(u64),
+    ) -> Result<u64, UploadError> {
         let mut view = self.upload_part(whole, 0, Bytes::new()).await?;
         let (mut sent, mut furthest, mut stalls, mut window) = (0, view.received, 0, Window::Probing);
         while !view.complete {

@@ -319,9 +319,19 @@ impl Key {
     pub fn read(
         &self,
         path: &Path,
+        each: impl FnMut(Piece) -> io::Result<()>,
+    ) -> Result<Manifest, BackupError> {
+        self.read_file(File::open(path)?, each)
+    }
+
+    /// Like [`Self::read`], for a file that is open at its start.
+    #[doc(hidden)]
+    pub fn read_file(
+        &self,
+        file: File,
         mut each: impl FnMut(Piece) -> io::Result<()>,
     ) -> Result<Manifest, BackupError> {
-        let opened = Decryptor::new_buffered(BufReader::new(File::open(path)?));
+        let opened = Decryptor::new_buffered(BufReader::new(file));
         let opened = opened.and_then(|sealed| sealed.decrypt(self.0.iter().map(Box::as_ref)));
         let mut plain = opened.map_err(|error| match error {
             DecryptError::NoMatchingKeys | DecryptError::DecryptionFailed => BackupError::WrongKey,

@@ -17,7 +17,7 @@ impl BundleStore for Client {
     async fn upload_archive(&self, what: &str, archive: &Archive) -> Result<u64, CliError> {
         let bar = progress::labelled(&format!("uploading {what}"), archive.blob.bytes);
         let sent = self
-            .upload_bundle(&archive.path, archive.blob, |done| bar.set_position(done))
+            .upload_open_bundle(archive.file.clone(), archive.blob, |done| bar.set_position(done))
             .await;
         drop(bar);
         let sent = sent.map_err(|error| match error {

@@ -150,7 +150,8 @@ pub(in crate::cli) async fn inspect(sealed: &Sealed, output: &Output) -> Result<
             error => CliError::local(error_chain(&error), next),
         }
     })?;
-    let read = key.read(&source.path, |_| Ok(()));
+    let opened = source.open().map_err(BackupError::from);
+    let read = opened.and_then(|file| key.read_file(file, |_| Ok(())));
     let failed = |error| {
         CliError::local(
             format!("cannot read backup {}: {}", source.name, error_chain(&error)),

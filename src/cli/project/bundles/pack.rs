@@ -4,13 +4,14 @@ use std::{
     env,
     fs::{self, File, Metadata},
     io::{self, BufWriter, Write},
-    os::{fd::AsRawFd, unix::fs::MetadataExt},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use crate::{
-    archive::{ArchiveError, Attributes, Packer, compress, digest_during, link_stays_inside},
-    model::{Blob, MAX_BUNDLE_BYTES, error_chain},
+    archive::{ArchiveError, Attributes, Packer, compress, digest_file_during, link_stays_inside},
+    model::{Blob, MAX_BUNDLE_BYTES, digest::Digest, error_chain},
     project::directory::files::{self, Entry, Kind, Stamp},
     terminal::{error::CliError, progress},
 };
@@ -18,11 +19,18 @@ use crate::{
 /// How often a project is packed before a file that keeps changing is reported.
 const ATTEMPTS: usize = 3;
 
-/// An archive on this machine.
+/// An archive on this machine. A temporary one has no name, so it disappears however this process exits.
 #[derive(Debug, Clone)]
 pub(crate) struct Archive {
-    pub path: PathBuf,
+    pub file: Arc<File>,
     pub blob: Blob,
+}
+
+impl Archive {
+    pub(crate) fn new(file: File, blob: Blob) -> Self {
+        let file = Arc::new(file);
+        Self { file, blob }
+    }
 }
 
 /// A project's archive, and what it contains.
@@ -30,8 +38,6 @@ pub(crate) struct Archive {
 pub(crate) struct Code {
     pub archive: Archive,
     pub listing: files::Listing,
-    /// The file has no name, so it disappears however this process exits.
-    _file: File,
 }
 
 enum PackError {
@@ -82,11 +88,11 @@ pub(crate) fn cache_dir() -> Result<PathBuf, CliError> {
 }
 
 /// Packs everything in `dir`, without ignore rules. The file `to` appears only when it is complete.
-pub(crate) fn pack_directory(dir: &Path, to: &Path) -> Result<Archive, CliError> {
+pub(crate) fn pack_directory(dir: &Path, to: &Path) -> Result<Blob, CliError> {
     let entries = files::everything(dir)?;
     let partial = to.with_extension(format!("{:016x}.partial", rand::random::<u64>()));
     let packed = create(&partial).and_then(|file| {
-        let blob = write_and_hash(dir, &entries, None, (&file, &partial))?;
+        let blob = write_and_hash(dir, &entries, None, &file)?;
         let published = file.sync_all().and_then(|()| fs::rename(&partial, to));
         published.map_err(ArchiveError::io(to))?;
         Ok(blob)
@@ -95,10 +101,7 @@ pub(crate) fn pack_directory(dir: &Path, to: &Path) -> Result<Archive, CliError>
         // The first error is the one to report.
         let _ = fs::remove_file(&partial);
     }
-    Ok(Archive {
-        path: to.to_owned(),
-        blob: packed?,
-    })
+    Ok(packed?)
 }
 
 /// Packs the files of `dir` that `list` selects, and an `extra` one with its text. It starts over if a file changes meanwhile.
@@ -110,15 +113,13 @@ pub(crate) fn pack_code(
     let mut retries = 1..ATTEMPTS;
     loop {
         let (listing, file) = (list()?, unnamed_file()?);
-        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        let blob = match write_and_hash(dir, &listing.entries, extra, (&file, &path)) {
+        let blob = match write_and_hash(dir, &listing.entries, extra, &file) {
             Err(PackError::Changed(_)) if retries.next().is_some() => continue,
             written => written?,
         };
         return Ok(Code {
-            archive: Archive { path, blob },
+            archive: Archive::new(file, blob),
             listing,
-            _file: file,
         });
     }
 }
@@ -134,14 +135,14 @@ fn unnamed_file() -> Result<File, PackError> {
     Ok(file)
 }
 
-/// Writes the archive to an empty file, which can also be opened at `path`.
+/// Writes the archive to an empty file.
 fn write_and_hash(
     dir: &Path,
     entries: &[Entry],
     extra: Option<(&str, &str)>,
-    (file, path): (&File, &Path),
+    file: &File,
 ) -> Result<Blob, PackError> {
-    let (blob, written) = digest_during(path, || write(dir, entries, extra, file));
+    let (blob, written) = digest_file_during(file, &Digest::default(), || write(dir, entries, extra, file));
     written?;
     Ok(blob.map_err(ArchiveError::io(dir))?)
 }

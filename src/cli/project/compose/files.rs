@@ -19,14 +19,10 @@ use crate::{
     terminal::error::CliError,
 };
 
-/// Returns the archive, and the unnamed file that holds it. Nothing is packed for a path that one of the `mounts` hides.
-pub(super) fn pack(
-    request: &Request,
-    files: &[Copied],
-    mounts: &[Mount],
-) -> Result<(Archive, File), CliError> {
+/// Nothing is packed for a path that one of the `mounts` hides.
+pub(super) fn pack(request: &Request, files: &[Copied], mounts: &[Mount]) -> Result<Archive, CliError> {
     let scratch = Scratch::new()?;
-    let (mut file, path) = scratch.file()?;
+    let mut file = scratch.file()?;
     write(request, files, mounts, &file).map_err(|error| {
         CliError::local(
             format!("cannot pack the mounted files: {error}"),
@@ -35,7 +31,7 @@ pub(super) fn pack(
     })?;
     let blob = file.rewind().and_then(|()| digest::of(&file));
     let blob = blob.map_err(|error| scratch.unwritable(&error))?;
-    Ok((Archive { path, blob }, file))
+    Ok(Archive::new(file, blob))
 }
 
 pub(super) fn write(request: &Request, files: &[Copied], mounts: &[Mount], out: &File) -> io::Result<()> {

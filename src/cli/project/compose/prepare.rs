@@ -2,7 +2,7 @@
 //!
 //! Everything is built before anything is sent, so a failed build changes nothing.
 
-use std::{collections::BTreeMap, fs::File};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::json;
@@ -38,7 +38,7 @@ pub(super) async fn prepare(
     mut services: Vec<Service>,
     store: Option<&impl BundleStore>,
 ) -> Result<Prepared, CliError> {
-    let (mut images, mut archives) = (Vec::<(Build, BuiltImage)>::new(), Vec::<(Archive, File)>::new());
+    let (mut images, mut archives) = (Vec::<(Build, BuiltImage)>::new(), Vec::<Archive>::new());
     for Service { spec, request, .. } in &mut services {
         if let Some(container) = &mut spec.container {
             archives.extend(pack(request, container)?);
@@ -83,7 +83,7 @@ pub(super) async fn prepare(
         }
     }
     if let Some(store) = store {
-        for (archive, _) in &archives {
+        for archive in &archives {
             store.upload_archive("mounted files", archive).await?;
         }
     }
@@ -105,19 +105,19 @@ pub(super) async fn prepare(
 }
 
 /// Packs a service's files and the seeds of its volumes, and names the archives in `container`.
-fn pack(request: &Request, container: &mut ContainerSpec) -> Result<Vec<(Archive, File)>, CliError> {
+fn pack(request: &Request, container: &mut ContainerSpec) -> Result<Vec<Archive>, CliError> {
     let mut archives = Vec::new();
     for seed in &request.seeds {
         let is_its = |one: &Mount| one.kind == MountKind::Volume && one.target == seed.target;
         if let Some(at) = container.mounts.iter().position(is_its) {
             let packed = files::pack(request, std::slice::from_ref(seed), &container.mounts)?;
-            container.mounts[at].seed = Some(BundleId(packed.0.blob.id));
+            container.mounts[at].seed = Some(BundleId(packed.blob.id));
             archives.push(packed);
         }
     }
     if !request.files.is_empty() {
         let packed = files::pack(request, &request.files, &container.mounts)?;
-        container.files = Some(BundleId(packed.0.blob.id));
+        container.files = Some(BundleId(packed.blob.id));
         archives.push(packed);
     }
     Ok(archives)

@@ -4,7 +4,6 @@ use std::{
     env,
     fs::{self, File},
     io,
-    os::fd::AsRawFd,
     path::{Path, PathBuf},
     process::Stdio,
 };
@@ -33,13 +32,11 @@ impl Scratch {
         Ok(scratch)
     }
 
-    /// A file without a name, which disappears however this process exits, and a path that opens it until then.
-    pub(crate) fn file(&self) -> Result<(File, PathBuf), CliError> {
+    /// A file without a name, which disappears however this process exits.
+    pub(crate) fn file(&self) -> Result<File, CliError> {
         let path = fresh_path(&self.dir);
         let created = File::create_new(&path).and_then(|file| fs::remove_file(&path).map(|()| file));
-        let file = created.map_err(|error| self.unwritable(&error))?;
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
-        Ok((file, path))
+        created.map_err(|error| self.unwritable(&error))
     }
 
     pub(crate) fn unwritable(&self, error: &io::Error) -> CliError {
@@ -112,7 +109,7 @@ pub(crate) async fn run(
 }
 
 async fn save(id: &str, scratch: &Scratch) -> Result<SavedImage, CliError> {
-    let ((mut file, _), mut docker) = (scratch.file()?, Command::new("docker"));
+    let (mut file, mut docker) = (scratch.file()?, Command::new("docker"));
     // A snap cannot write to the file, even through an inherited descriptor.
     let (mut archive, output) = io::pipe().map_err(|error| scratch.unwritable(&error))?;
     docker.args(["save", id]).stdout(output);

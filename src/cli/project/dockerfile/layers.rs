@@ -4,7 +4,7 @@
 //! already has is not compressed again.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{self, BufWriter, Seek, Write},
     path::PathBuf,
     sync::Arc,
@@ -31,28 +31,24 @@ pub(crate) async fn upload(
     let (mut layers, mut sent) = (Vec::new(), 0);
     for (at, &id) in ids.iter().enumerate() {
         let what = format!("layer {}/{}", at + 1, ids.len());
-        let (archive, _file) = match uploaded(store, scratch, id).await {
+        let archive = match uploaded(store, scratch, id).await {
             // Nothing is read, but the request keeps an unused bundle from being deleted.
-            Some(blob) => {
-                let path = "/dev/null".into();
-                (Archive { path, blob }, None)
-            }
+            Some(blob) => Archive::new(scratch.file()?, blob),
             None => {
                 let (image, scratch, what) = (image.clone(), scratch.clone(), what.clone());
-                let (archive, file) = blocking(move || compress(&image, at, id, &scratch, &what)).await?;
-                (archive, Some(file))
+                blocking(move || compress(&image, at, id, &scratch, &what)).await?
             }
         };
         sent += store.upload_archive(&what, &archive).await?;
         layers.push(BundleId(archive.blob.id));
     }
-    let (mut file, path) = scratch.file()?;
+    let mut file = scratch.file()?;
     let written = file
         .write_all(&image.config)
         .and_then(|()| digest::of(&image.config[..]));
     let blob = written.map_err(|error| scratch.unwritable(&error))?;
     sent += store
-        .upload_archive("image configuration", &Archive { path, blob })
+        .upload_archive("image configuration", &Archive::new(file, blob))
         .await?;
     let config = BundleId(blob.id);
     Ok((
@@ -71,8 +67,8 @@ fn compress(
     id: BlobId,
     scratch: &Scratch,
     what: &str,
-) -> Result<(Archive, File), CliError> {
-    let ((mut file, path), layer) = (scratch.file()?, image.layers[at]);
+) -> Result<Archive, CliError> {
+    let (mut file, layer) = (scratch.file()?, image.layers[at]);
     let bar = progress::labelled(&format!("packing {what}"), layer.bytes);
     let written = image.write_layer(layer, id, BufWriter::new(&file), |read| bar.inc(read));
     let blob = written
@@ -85,7 +81,7 @@ fn compress(
     check_size(what, blob.bytes)?;
     // Without the cache, the next deployment only takes longer.
     let _ = fs::write(slot(scratch, id), format!("{id} {} {}", blob.id, blob.bytes));
-    Ok((Archive { path, blob }, file))
+    Ok(Archive::new(file, blob))
 }
 
 pub(crate) fn check_size(what: &str, size: u64) -> Result<(), CliError> {

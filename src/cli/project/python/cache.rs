@@ -103,7 +103,7 @@ impl Cache {
         };
         // The time only orders evictions.
         let _ = opened.set_modified(SystemTime::now());
-        Some((Archive { path, blob }, constraints))
+        Some((Archive::new(File::open(path).ok()?, blob), constraints))
     }
 
     pub(super) fn stage(&self) -> Result<Staging, CliError> {
@@ -128,10 +128,10 @@ impl Cache {
         fs::create_dir(&dir).map_err(&failed)?;
         let (bundle, to) = (staging.bundle(), dir.join(ARCHIVE));
         let packed = tokio::task::spawn_blocking(move || pack_directory(&bundle, &to)).await;
-        let archive = packed.map_err(|error| failed(error.into()))??;
+        let blob = packed.map_err(|error| failed(error.into()))??;
         let entry = Entry {
-            blob: archive.blob,
-            stamp: stamp(&archive.path),
+            blob,
+            stamp: stamp(&dir.join(ARCHIVE)),
             constraints,
             folders,
         };

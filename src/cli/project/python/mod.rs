@@ -50,7 +50,7 @@ pub(crate) struct Wanted<'a> {
 
 /// A Python project's additions to its agent's spec.
 pub(crate) struct Dependencies {
-    /// `None` if the project needs nothing but its code. The file belongs to the cache.
+    /// `None` if the project needs nothing but its code.
     pub archive: Option<Archive>,
     /// Constraint terms that select the containers in which the archive works.
     pub constraints: Vec<String>,
