@@ -39,6 +39,8 @@ use quorate_consensus::{consensus, peers};
 use quorate_control::control;
 use quorate_http::http;
 use quorate_model::{command, model};
-use quorate_runtime::{backoff, config, destinations, dns, otlp, rate_limit, task, telemetry, wire};
+use quorate_runtime::{
+    backoff, config, destinations, dns, otlp, rate_limit, root_certificates, task, telemetry, wire,
+};
 use quorate_security::{admission, security};
 use quorate_state::{plan, state};

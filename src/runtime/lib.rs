@@ -13,8 +13,9 @@
 //! | `wire` | length-prefixed frames, and stream multiplexing over one connection | |
 //! | `config` | loads the configuration of managers and runners from files, the environment and flags | |
 //! | `telemetry` | logging, and the names of all metrics | `config` |
-//! | `otlp` | sends logs and spans to an OpenTelemetry collector; the only user of prost | `task` `backoff` `telemetry` `dns` |
+//! | `otlp` | sends logs and spans to an OpenTelemetry collector; the only user of prost | `task` `backoff` `telemetry` `dns` `root_certificates` |
 //! | `dns` | host name resolution without NSS; the only user of hickory-resolver | |
+//! | `root_certificates` | the root certificates of this system | |
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
@@ -28,6 +29,8 @@ pub mod interfaces;
 pub mod machine;
 pub mod otlp;
 pub mod rate_limit;
+#[doc(hidden)]
+pub mod root_certificates;
 pub mod task;
 pub mod telemetry;
 pub mod wire;

@@ -7,10 +7,13 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use nix::sys::{
-    resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit},
-    statvfs::statvfs,
-    time::TimeValLike,
+use nix::{
+    libc::fsblkcnt_t,
+    sys::{
+        resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit},
+        statvfs::statvfs,
+        time::TimeValLike,
+    },
 };
 
 /// Raises the limit of files that are open at a time, connections among them, as far as this process may; gives it. The
@@ -61,7 +64,8 @@ pub fn memory_of_machine(root: &Path) -> Option<u64> {
 /// Size of the disk that `dir` is on, and what of it may still be filled by this user, in bytes. Blocks.
 pub fn disk(dir: &Path) -> Option<(u64, u64)> {
     let disk = statvfs(dir).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+    // The count of blocks has 32 bits on macOS.
+    let bytes = |blocks: fsblkcnt_t| disk.fragment_size().saturating_mul(blocks as _);
     Some((bytes(disk.blocks()), bytes(disk.blocks_available())))
 }
 

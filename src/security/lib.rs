@@ -15,4 +15,4 @@ pub mod probe;
 pub mod security;
 
 use quorate_model::model;
-use quorate_runtime::{destinations, rate_limit, wire};
+use quorate_runtime::{destinations, rate_limit, root_certificates, wire};

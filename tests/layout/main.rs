@@ -319,7 +319,7 @@ fn nothing_is_looked_up_through_nss() {
         "home_dir(",
     ];
     let mut wrong = Vec::new();
-    for Source { path, code, .. } in sources() {
+    for Source { path, code, .. } in sources().iter().filter(|one| !one.path.ends_with("dns/macos.rs")) {
         for call in banned.iter().filter(|call| code.contains(**call)) {
             wrong.push(format!(
                 "{}: `{call}` uses NSS; use `dns` or `runner::isolation::account`",

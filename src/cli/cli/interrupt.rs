@@ -1,6 +1,6 @@
 //! The signals that end a command which has something to clean up first.
 
-use std::{fs, future::pending, io};
+use std::{fs, future::pending, io, process::Command};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -16,7 +16,7 @@ pub(super) struct Interrupts {
 impl Interrupts {
     pub(super) fn catch() -> io::Result<Self> {
         // Read before a handler is installed, which would change it.
-        let nohup = fs::read_to_string("/proc/self/status").is_ok_and(|status| hangup::is_ignored(&status));
+        let nohup = ignores_hangup();
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -36,6 +36,17 @@ impl Interrupts {
             _ = self.interrupt.recv() => SignalKind::interrupt(),
             _ = self.terminate.recv() => SignalKind::terminate(),
             _ = hangup => SignalKind::hangup(),
+        }
+    }
+}
+
+/// Asking `sigaction` would need unsafe code. A child process inherits an ignored signal, so without `/proc` a shell tries it.
+fn ignores_hangup() -> bool {
+    match fs::read_to_string("/proc/self/status") {
+        Ok(status) => hangup::is_ignored(&status),
+        Err(_) => {
+            let shell = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
+            shell.is_ok_and(|shell| shell.status.success())
         }
     }
 }

@@ -154,7 +154,7 @@ fn tls(ca_file: Option<&PathBuf>) -> Result<TlsConnector, SettingsError> {
         }
         // One that can't be read or used is as if it were not there.
         None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(crate::root_certificates::load());
         }
     }
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))

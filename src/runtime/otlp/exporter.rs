@@ -30,6 +30,7 @@ use crate::{
     backoff::{Backoff, retry_after},
     dns,
     model::{Collector, ExportReport, TelemetrySignal, error_chain, text::sanitize},
+    root_certificates,
     task::run_blocking,
 };
 
@@ -316,7 +317,7 @@ fn roots(collector: &Collector) -> Result<RootCertStore, String> {
             "`telemetry.ca` contains no valid certificate",
         ),
         None => (
-            rustls_native_certs::load_native_certs().certs,
+            root_certificates::load(),
             "this system has no root certificates: install `ca-certificates`, or set `telemetry.ca`",
         ),
     };

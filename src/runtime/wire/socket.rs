@@ -2,6 +2,7 @@
 
 use std::{io, os::fd::AsFd, time::Duration};
 
+#[cfg(target_os = "linux")]
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 use tokio::net::TcpStream;
 
@@ -24,9 +25,16 @@ pub fn lasting(stream: &TcpStream) -> io::Result<()> {
 ///
 /// # Errors
 /// When the connection is over already.
+#[cfg(target_os = "linux")]
 pub fn give_up_after(socket: &impl AsFd, undelivered: Duration) -> io::Result<()> {
     let millis = u32::try_from(undelivered.as_millis()).unwrap_or(u32::MAX);
     setsockopt(socket, TcpUserTimeout, &millis).map_err(io::Error::from)
+}
+
+/// Only managers and runners need this timeout, and they run on Linux.
+#[cfg(not(target_os = "linux"))]
+pub fn give_up_after(_: &impl AsFd, _: Duration) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 use super::{OUTSIDE, provider};
 use crate::{
     model::{HostName, Timestamp},
+    root_certificates,
     security::{Leaf, SecurityError},
 };
 
@@ -67,7 +68,7 @@ pub fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, SecurityErr
 #[doc(hidden)]
 pub fn public_client(extra: Option<&str>) -> Result<Arc<ClientConfig>, SecurityError> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots.add_parsable_certificates(root_certificates::load());
     for root in CertificateDer::pem_slice_iter(extra.unwrap_or_default().as_bytes()) {
         roots.add(root.map_err(|error| SecurityError::pem("a root certificate", error))?)?;
     }
