@@ -27,4 +27,11 @@ impl Inventory for Client {
         let all = all_pages(Page::default(), async |page| self.pools(page).await).await?;
         Ok(all.items)
     }
+
+    async fn architecture(&self) -> Result<Option<String>, ClientError> {
+        match self.image_policy().await {
+            Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
+            found => Ok(found?.architecture),
+        }
+    }
 }

@@ -29,6 +29,9 @@ pub(crate) trait Inventory {
     async fn inspected_containers(&self) -> Result<Vec<ContainerView>, ClientError>;
 
     async fn all_pools(&self) -> Result<Vec<PoolView>, ClientError>;
+
+    /// The architecture of the containers that the managers create, by Docker's name. Managers before 0.4 do not report it.
+    async fn architecture(&self) -> Result<Option<String>, ClientError>;
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -197,10 +200,15 @@ pub(super) async fn choose(
     if let Some(target) = most_common(found.iter().filter(is_ideal)) {
         return Ok(target);
     }
-    let arch = containers
-        .iter()
-        .find_map(arch_of)
-        .unwrap_or(std::env::consts::ARCH);
+    let arch = match containers.iter().find_map(arch_of) {
+        Some(arch) => arch,
+        // A laptop often has another architecture than the cluster, so its own is the last resort.
+        None => match cluster.architecture().await?.as_deref() {
+            Some("amd64") => "x86_64",
+            Some("arm64") => "aarch64",
+            _ => std::env::consts::ARCH,
+        },
+    };
     let pools = match cluster.all_pools().await {
         // Pools only add candidates, so a token that may not list them can still deploy.
         Err(error) if error.status() == Some(403) => Vec::new(),
@@ -302,4 +310,39 @@ fn no_target(
         ),
     };
     CliError::usage(what, next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A cluster without containers or pools.
+    struct Empty(&'static str);
+
+    impl Inventory for Empty {
+        async fn inspected_containers(&self) -> Result<Vec<ContainerView>, ClientError> {
+            Ok(Vec::new())
+        }
+
+        async fn all_pools(&self) -> Result<Vec<PoolView>, ClientError> {
+            Ok(Vec::new())
+        }
+
+        async fn architecture(&self) -> Result<Option<String>, ClientError> {
+            Ok(Some(self.0.into()))
+        }
+    }
+
+    #[tokio::test]
+    async fn the_first_deployment_gets_the_clusters_architecture_and_not_the_laptops() {
+        let wanted = Wanted {
+            constraints: &Default::default(),
+            image: Some("python:3.12"),
+            python: None,
+        };
+        for (reported, expected) in [("amd64", "x86_64"), ("arm64", "aarch64")] {
+            let target = choose(&Empty(reported), &wanted, None, None, &Range::default()).await;
+            assert_eq!(target.unwrap().arch, expected);
+        }
+    }
 }
