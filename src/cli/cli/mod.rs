@@ -231,8 +231,8 @@ impl CliCommand {
     }
 
     /// The command that lists its objects.
-    fn list(&self) -> Option<&'static str> {
-        Some(match self {
+    fn list(&self) -> Option<String> {
+        let command = match self {
             Self::Cluster(cluster::commands::ClusterCommand::JoinToken(_)) => "cluster join-token ls",
             Self::Cluster(_) => "cluster managers",
             Self::Config(_) => "config ls",
@@ -240,10 +240,10 @@ impl CliCommand {
             Self::Machine(_) => "machine ls",
             Self::Discovery(_) => "discovery status",
             Self::Agent(
-                agents::AgentCommand::Checkpoint(_)
-                | agents::AgentCommand::Restore(_)
-                | agents::AgentCommand::Files(_),
-            ) => "agent checkpoint ls AGENT",
+                agents::AgentCommand::Restore(agents::history::Restore { name, .. })
+                | agents::AgentCommand::Files(agents::history::Files { name, .. }),
+            ) => return Some(format!("agent checkpoint ls {}", escaped(name))),
+            Self::Agent(agents::AgentCommand::Checkpoint(_)) => "agent checkpoint ls AGENT",
             Self::Agent(_) => "agent ls",
             Self::Emergency(_) => "emergency ls",
             Self::Gateway(_) => "gateway ls",
@@ -259,7 +259,8 @@ impl CliCommand {
             Self::Namespace(_) => "namespace ls",
             Self::Sso(_) => "sso ls",
             _ => return None,
-        })
+        };
+        Some(command.to_owned())
     }
 }
 
@@ -348,7 +349,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
     let Err(failure) = done else { return Ok(()) };
     let failure = Box::pin(args::prefix::explain(failure, &context.client)).await;
     let failure = Box::pin(access::sso::sign_in::explain(failure, &context.client, &target)).await;
-    Err(failure.listed_by(list).of_cluster(target.found))
+    Err(failure.listed_by(list.as_deref()).of_cluster(target.found))
 }
 
 /// Does what is done by asking the managers. Each command is boxed, so that no future contains those of all commands.

@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     checkpoint::{deliver, temporary_file, temporary_file_failed},
-    wait::{LOOK, RoomWatch, look},
+    wait::{LOOK, RoomWatch, look, progress},
 };
 use crate::{
     cli::{
         CliError, Context,
         connection::timeouts::patiently,
-        output::{Row, age, all_pages, bytes, moment, or_dash, word},
+        output::{Row, age, all_pages, bytes, moment, or_dash},
     },
     client::{
         Client, EventFilter, Page,
@@ -133,7 +133,7 @@ async fn await_start(
             .iter()
             .find(|one| one.ordinal == ordinal)
             .ok_or_else(stopped)?;
-        let line = format!("{name}/{ordinal} {}: {}", word(&replica.state), replica.reason);
+        let line = progress(&agent, replica, began.elapsed());
         if line != shown {
             eprintln!("{}", escaped(&line));
             shown = line;

@@ -13,7 +13,7 @@ pub(super) mod history;
 pub(super) mod job;
 pub(super) mod logs;
 mod replace;
-mod rows;
+pub(super) mod rows;
 pub(super) mod spec;
 mod upload;
 pub(super) mod wait;

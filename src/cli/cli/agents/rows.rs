@@ -256,14 +256,10 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
     if let Some(digest) = agent.spec.image_digest.as_ref().filter(|_| has_details) {
         print_lines(&format!("\nimage digest: {digest}\n"))?;
     }
-    if let Some((schedule, progress)) = agent.spec.schedule.as_ref().zip(agent.schedule.as_ref())
+    if let Some((line, progress)) = schedule_line(agent).zip(agent.schedule.as_ref())
         && output.is_table()
     {
-        let next = progress.next_run.map_or_else(|| "none".into(), moment);
-        print_lines(&format!(
-            "\nschedule: {} ({}); next run: {next}\n",
-            schedule.cron, schedule.timezone
-        ))?;
+        print_lines(&format!("\n{line}\n"))?;
         if let Some(at) = progress.last_success {
             print_lines(&format!("last success: {} ago\n", age(at)))?;
         }
@@ -303,6 +299,16 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
         }
     }
     Ok(())
+}
+
+/// The schedule of a job and its next run, if it has one.
+pub(in crate::cli) fn schedule_line(agent: &AgentView) -> Option<String> {
+    let (schedule, progress) = agent.spec.schedule.as_ref().zip(agent.schedule.as_ref())?;
+    let next = progress.next_run.map_or_else(|| "none".into(), moment);
+    Some(format!(
+        "schedule: {} ({}); next run: {next}",
+        schedule.cron, schedule.timezone
+    ))
 }
 
 pub(super) fn dry_run(output: &Output, tried: &DryRun) -> Result<(), CliError> {

@@ -113,7 +113,7 @@ pub(in crate::cli) fn is_not_listening(replica: &ReplicaView) -> bool {
 }
 
 /// The status line of a replica that has been placed for `age`. It names the generation unless that is the only one.
-fn progress(agent: &AgentView, replica: &ReplicaView, age: Duration) -> String {
+pub(super) fn progress(agent: &AgentView, replica: &ReplicaView, age: Duration) -> String {
     let runs = replica.generation.filter(|_| agent.generation > 1);
     let runs = runs.map_or_else(String::new, |generation| format!(" (generation {generation})"));
     let (name, ordinal, state) = (&agent.name, replica.ordinal, word(&replica.state));

@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout};
 use self::submit::Deployed;
 use super::{
     CliError, Context,
-    agents::{data_loss::DiscardArgs, spec::SpecArgs},
+    agents::{data_loss::DiscardArgs, rows, spec::SpecArgs},
     args::confirm::ConfirmArgs,
     gateway,
     output::bytes,
@@ -382,6 +382,13 @@ impl Deployment<'_> {
             deployed.name, deployed.generation
         );
         output.print_result(&sentence, &deployed)?;
+        if change.spec.schedule.is_some() && output.is_table() {
+            // The deployment has succeeded, even if this request fails.
+            let job = client.agent(deployed.name.as_str()).await.ok();
+            if let Some(line) = job.as_ref().and_then(rows::schedule_line) {
+                eprintln!("{}", escaped(&line));
+            }
+        }
         exposed
             .filter(|_| output.is_table())
             .map_or(Ok(()), |agent| gateway::print_urls(&agent))

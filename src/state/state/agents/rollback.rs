@@ -69,9 +69,8 @@ pub(in crate::state) fn target(agent: &Agent, to: Option<Generation>) -> Result<
     Err(match skipped {
         None => missing("that ran a different process"),
         Some(past) => Rejection::Busy(format!(
-            "agent `{name}` has nothing to roll back: generation {} is skipped because its spec did not finish \
-             rolling out or all of its replicas were failing, and the agent no longer runs that spec; \
-             use `--to` to choose a generation from `quorate agent history {name}`",
+            "agent `{name}` has nothing to roll back: generation {} failed or never finished rolling out, and has been \
+             replaced already; to choose a generation yourself, pass `--to` with one from `quorate agent history {name}`",
             past.generation
         )),
     })
