@@ -3,7 +3,7 @@
 CARGO ?= cargo
 ARGS ?=
 PREFIX ?= $(HOME)/.local
-# The build that `make install` installs: release or quick.
+# The build of `make install`, `make client` and `make client-macos`: release or quick.
 PROFILE = release
 
 # With an explicit target, RUSTFLAGS do not apply to build scripts and procedural macros, which can't be static.
@@ -38,7 +38,7 @@ SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_
 	-- --nocapture $(ARGS)
 
 .PHONY: demo quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
-	soak measure bench scale profiling build release install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
+	soak measure bench scale profiling build release client client-macos install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
 
 ## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
 demo: quick
@@ -183,6 +183,19 @@ release:
 		-C link-arg=-Wl,-T,$(CURDIR)/config/release.ld $(PACKED)
 	mkdir -p dist
 	install -s -m 755 target/$(TARGET)/release/quorate dist/
+
+## dist/client/quorate: only the client's commands, for this machine. It needs nothing of Linux.
+client:
+	$(CARGO) build --profile $(PROFILE) --locked --package quorate-cli --bin quorate-cli
+	mkdir -p dist/client
+	install -m 755 target/$(PROFILE)/quorate-cli dist/client/quorate
+
+## dist/macos-arm64/quorate: the same for a Mac with Apple silicon, linked on Linux. It installs its own Rust and Zig in target/macos.
+client-macos:
+	@.ci/prepare macos
+	PATH="$(CURDIR)/target/macos/bin:$(CURDIR)/target/zigbuild/bin:$$PATH" cargo-zigbuild build --profile $(PROFILE) --locked \
+		--target aarch64-apple-darwin --target-dir target/client-macos --package quorate-cli --bin quorate-cli
+	install -D -m 755 target/client-macos/aarch64-apple-darwin/$(PROFILE)/quorate-cli dist/macos-arm64/quorate
 
 ## Installs ~/.local/bin/quorate; PREFIX=/usr/local for another place, PROFILE=quick for the build of `make demo`.
 install: $(PROFILE)

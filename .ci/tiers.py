@@ -246,7 +246,7 @@ def run_one(name: str) -> bool:
     targets = [target for target in targets if target != SIMULATION]
     # A unit test needs only its crate and the crates below it. The others start the binary.
     if integration := [option for _, option in targets if option.startswith("--test=")]:
-        output(["make", "--no-print-directory", "static", f"TARGETS=--bin=quorate {' '.join(integration)}"])
+        output(["make", "--no-print-directory", "static", f"TARGETS=--bin=quorate --bin=quorate-cli {' '.join(integration)}"])
     programs = [program for package, option in targets for program in build([f"--package={package}", option])]
     tests = [(program, full) for program in programs for full in names_in(program)]
     full = only_match(name, [full for _, full in tests])

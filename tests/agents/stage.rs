@@ -33,6 +33,8 @@ pub struct Stage {
     containers: Vec<String>,
     has_image: bool,
     pub processes: Vec<Runner>,
+    /// The words that start the command line.
+    pub program: Vec<String>,
 }
 
 impl Drop for Stage {
@@ -87,6 +89,7 @@ impl Stage {
             containers: Vec::new(),
             has_image: false,
             processes: Vec::new(),
+            program: vec![QUORATE.into()],
         }
     }
 
@@ -188,8 +191,9 @@ impl Stage {
         let (words, script) = line
             .split_once(" -- ")
             .map_or((line, None), |(words, script)| (words, Some(script)));
-        let mut command = Command::new(QUORATE);
+        let mut command = Command::new(&self.program[0]);
         command
+            .args(&self.program[1..])
             .args([
                 "--endpoint",
                 &endpoints.join(","),

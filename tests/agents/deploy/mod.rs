@@ -1,6 +1,7 @@
 //! `quorate deploy` and `quorate init`, from a directory to a process in a container.
 
 mod data;
+pub mod laptop;
 mod namespaces;
 mod platforms;
 mod second_deploy;
@@ -137,6 +138,16 @@ async fn a_failing_program_shows_its_output_and_the_old_code_returns() {
     });
     assert_eq!(json!(reverted.await.spec.bundles), working["bundles"]);
     prints(&stage, "web", "working").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_job_shows_its_next_run_and_a_missing_save_names_its_agent() {
+    let stage = Stage::with_processes(&["a"]).await;
+    Project::new(&stage, "report").write("run.sh", "true");
+    let next = "schedule: @yearly (UTC); next run: 2";
+    stage.fails("deploy report --schedule @yearly", 0, next).await;
+    let hint = "`quorate agent checkpoint ls report`";
+    stage.fails("agent files report --at 1", 3, hint).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

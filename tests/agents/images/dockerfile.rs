@@ -42,9 +42,10 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "make test-system: needs Docker"]
+#[ignore = "make test-system: needs root, Docker"]
 async fn a_dockerfile_is_deployed_without_a_registry() {
-    let (fixture, ports) = (Fixture::new().await, Ports::take(1));
+    let (mut fixture, ports) = (Fixture::new().await, Ports::take(1));
+    fixture.stage.program = crate::deploy::laptop::without_proc("default");
     let Fixture { stage, label, image } = &fixture;
     let project = stage.cluster.bundle().join("site");
     fs::create_dir(&project).unwrap();

@@ -25,10 +25,7 @@ const OVERVIEW: &str = include_str!("overview.txt");
 const COMMON_DEPLOY_FLAGS: &str =
     "name port watch dry-run save replicas env env-file secret sync expose public help";
 
-const FIRST_STEPS: &str = "\
-Examples:
-  quorate dev
-  quorate deploy ./my-project
+const FIRST_STEPS: &str = "  quorate deploy ./my-project
   quorate agent deploy --name web --wait -- python3 -m http.server
   quorate logs web -f";
 
@@ -40,13 +37,43 @@ const OF_NOUN: usize = 4;
 pub fn with_overview(command: Command) -> Command {
     let style = command.get_styles().get_header();
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-    let plain = format!("{about}\n\nUsage: quorate [OPTIONS] <COMMAND>\n\n{OVERVIEW}");
+    let groups = OVERVIEW
+        .split("\n\n")
+        .filter_map(|group| offered(&command, group));
+    let overview = Vec::from_iter(groups).join("\n\n");
+    let plain = format!("{about}\n\nUsage: quorate [OPTIONS] <COMMAND>\n\n{overview}");
     let lines = plain.lines().map(|line| match line.split_once(':') {
         Some((heading, rest)) if !line.starts_with(' ') => format!("{style}{heading}:{style:#}{rest}"),
         _ => line.to_owned(),
     });
     let text = Vec::from_iter(lines).join("\n");
     command.override_help(text)
+}
+
+/// Whether the program has a command. The client for laptops hides some.
+fn offers(command: &Command, name: &str) -> bool {
+    command
+        .find_subcommand(name)
+        .is_some_and(|inner| !inner.is_hide_set())
+}
+
+/// A paragraph of the overview without the commands that the program lacks, or `None` if it has none of them.
+fn offered(command: &Command, group: &str) -> Option<String> {
+    let kept =
+        |names: &str| Vec::from_iter(names.split(", ").filter(|name| offers(command, name))).join(", ");
+    if let Some(names) = group.strip_prefix("Other commands: ") {
+        return Some(format!("Other commands: {}", kept(names)));
+    }
+    let Some((heading, rows)) = group.split_once(":\n") else {
+        return Some(group.to_owned());
+    };
+    let rows = rows.lines().filter_map(|row| {
+        let (names, rest) = row.trim_start().split_once("  ")?;
+        let (left, width) = (kept(names), names.len());
+        (!left.is_empty()).then(|| format!("\n  {left:width$}  {rest}"))
+    });
+    let rows = String::from_iter(rows);
+    (!rows.is_empty()).then(|| format!("{heading}:{rows}"))
 }
 
 /// Builds the whole command line, and leaves only the common flags in `quorate deploy -h`.
@@ -74,8 +101,13 @@ pub fn with_examples(command: Command) -> Command {
         .get_after_help()
         .map(ToString::to_string)
         .unwrap_or_default();
+    let start = if offers(&command, "dev") {
+        "dev"
+    } else {
+        "login TOKEN"
+    };
     command
-        .after_help(format!("{FIRST_STEPS}\n\n{after}"))
+        .after_help(format!("Examples:\n  quorate {start}\n{FIRST_STEPS}\n\n{after}"))
         .mut_subcommands(|inner| examples_below(inner, "quorate ", &all))
 }
 
