@@ -7,6 +7,7 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate_cli::cli::{self, CliCommand, Global};
 use quorate_runtime::machine;
 use quorate_security::security;
@@ -39,6 +40,10 @@ fn main() -> ExitCode {
     if let Err(error) = machine::forbid_core_dumps() {
         eprintln!("quorate: cannot disable core dumps, so a crash may write keys to disk: {error}");
     }
+    // macOS starts with 256, which a few forwarded ports use up. It may reject an unlimited value; the limit then stays.
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.max(hard.min(10_240)), hard);
+    }
     let command = SERVER_COMMANDS
         .into_iter()
         .fold(CommandLine::command(), with_placeholder);
@@ -47,11 +52,8 @@ fn main() -> ExitCode {
         command = cli::with_overview(command);
     }
     let matches = command.get_matches_mut();
-    if let Some(path) = SERVER_COMMANDS.iter().find(|path| is_chosen(&matches, path)) {
-        eprintln!(
-            "error: `quorate {}` is not part of this program, which is only the client",
-            path.join(" ")
-        );
+    if let Some(what) = server_command(&matches) {
+        eprintln!("error: {what} is not part of this program, which is only the client");
         eprintln!("  next: run it on a Linux machine that has the full program");
         return ExitCode::from(2);
     }
@@ -89,6 +91,19 @@ fn with_placeholder(command: Command, path: &[&'static str]) -> Command {
         }
         [name, ref rest @ ..] => command.mut_subcommand(name, |inner| with_placeholder(inner, rest)),
     }
+}
+
+/// Names the chosen command, if it needs the full program.
+fn server_command(matches: &ArgMatches) -> Option<String> {
+    // Without a machine, `leave` stops the services of this one.
+    if matches
+        .subcommand_matches("leave")
+        .is_some_and(|leave| !leave.contains_id("machine"))
+    {
+        return Some("`quorate leave` without a machine's name".into());
+    }
+    let path = SERVER_COMMANDS.iter().find(|path| is_chosen(matches, path))?;
+    Some(format!("`quorate {}`", path.join(" ")))
 }
 
 fn is_chosen(matches: &ArgMatches, path: &[&str]) -> bool {

@@ -45,6 +45,7 @@ fn the_client_has_no_server_commands_and_says_so() {
         "dev",
         "manager --config manager.toml",
         "setup --help",
+        "leave --local --yes --prefix nowhere",
         "-o json cluster recover --data-dir data",
         "cluster snapshot restore old.backup",
     ];

@@ -33,7 +33,8 @@ impl Destination {
 
     fn resolve(path: &Path) -> io::Result<Self> {
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        if path == Path::new("-") {
+        // On macOS, the metadata of these two paths need not match that of the descriptor.
+        if ["-", "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&path) {
             return Ok(Self::Stdout(stdout));
         }
         let identity = |file: &Metadata| (file.dev(), file.ino());

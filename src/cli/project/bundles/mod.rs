@@ -4,7 +4,11 @@ pub(crate) mod pack;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
 
 use self::pack::{Archive, Code};
 use super::{
@@ -33,6 +37,20 @@ pub(crate) async fn list_project(project: Project) -> Result<(PathBuf, files::Li
     .await
 }
 
+/// The first program or native module in the Mach-O format, which Linux cannot load.
+fn built_for_macos<'a>(dir: &Path, listing: &'a files::Listing) -> Option<&'a Path> {
+    let may_be_native = |path: &&Path| {
+        path.extension()
+            .is_none_or(|found| ["node", "so", "dylib"].iter().any(|one| found == *one))
+    };
+    listing.files().filter(may_be_native).find(|path| {
+        let mut magic = [0; 4];
+        let read = File::open(dir.join(path)).and_then(|mut file| file.read_exact(&mut magic));
+        // A 64-bit binary, or a universal one.
+        read.is_ok() && matches!(magic, [0xcf, 0xfa, 0xed, 0xfe] | [0xca, 0xfe, 0xba, 0xbe])
+    })
+}
+
 /// Returns the code and its git commit.
 pub(crate) async fn pack_project(
     project: Project,
@@ -41,6 +59,14 @@ pub(crate) async fn pack_project(
     blocking(move || {
         let dir = project.code_dir()?;
         let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), || project.code(&dir))?;
+        // On Linux, such files come from packages that have binaries for several systems.
+        if cfg!(target_os = "macos")
+            && let Some(path) = built_for_macos(&dir, &code.listing)
+        {
+            eprintln!(
+                "warning: {path:?} was compiled for macOS; if the program needs such files, deploy it from a Dockerfile"
+            );
+        }
         let sources = project.build_output().map(|_| project.sources()).transpose()?;
         let commit = git::commit(&project.location, sources.as_ref().unwrap_or(&code.listing));
         Ok((code, commit))

@@ -145,3 +145,20 @@ fn a_file_that_changes_is_packed_again_and_then_reported() {
     );
     assert_fails(pack_with(9), "changed while it was read");
 }
+
+#[test]
+fn a_module_that_was_compiled_for_macos_is_found() {
+    let tree = tree(&[("main.js", "")]);
+    let dir = tree.path().join("shop");
+    let found = |name: &str, content: &[u8]| {
+        fs::write(dir.join(name), content).unwrap();
+        let listing = packed(&tree, "shop").unwrap().listing;
+        built_for_macos(&dir, &listing).map(Path::to_owned)
+    };
+    assert_eq!(found("server", b"\x7fELF"), None);
+    assert_eq!(found("Main.class", b"\xca\xfe\xba\xbe"), None);
+    assert_eq!(
+        found("sqlite.node", b"\xcf\xfa\xed\xfe"),
+        Some("sqlite.node".into())
+    );
+}

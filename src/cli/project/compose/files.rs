@@ -60,7 +60,7 @@ pub(super) fn write(request: &Request, files: &[Copied], mounts: &[Mount], out: 
                     .add_custom_ignore_filename(".quorateignore")
                     .sort_by_file_name(Ord::cmp);
                 walk.filter_entry(move |entry| {
-                    let is_unwanted = [".git", "__pycache__"]
+                    let is_unwanted = [".git", "__pycache__", ".DS_Store"]
                         .iter()
                         .any(|name| entry.file_name() == *name);
                     !is_unwanted && !hidden.iter().any(|path| path == entry.path())

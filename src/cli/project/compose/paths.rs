@@ -44,8 +44,8 @@ pub(super) const SEEDED_SUFFIX: &str = "-seeded";
 /// Files that mark the data directory of a database server.
 const SERVER_FILES: [&str; 3] = ["PG_VERSION", "ibdata1", "WiredTiger"];
 
-/// Files that only keep an empty directory in Git.
-const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+/// Files that only keep an empty directory in Git, or that the Finder of macOS has left in it.
+const PLACEHOLDERS: [&str; 4] = [".gitkeep", ".keep", ".gitignore", ".DS_Store"];
 
 /// A file or directory that is copied into a service's containers.
 #[derive(Debug, Clone, PartialEq)]

@@ -27,6 +27,7 @@ fn project() -> tempfile::TempDir {
         "src/node_modules/a.js",
         "pg/PG_VERSION",
         "up/.gitkeep",
+        "up/.DS_Store",
         "key",
         "src/token",
         "sqlite/app.sqlite3",

@@ -163,8 +163,16 @@ impl Include {
     }
 }
 
+/// Git ignores case on macOS, where `secrets/` must therefore also hide `Secrets/`.
+fn rule_builder(dir: &Path) -> GitignoreBuilder {
+    let mut builder = GitignoreBuilder::new(dir);
+    // This setter cannot fail.
+    let _ = builder.case_insensitive(cfg!(target_os = "macos"));
+    builder
+}
+
 fn globs<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Gitignore, ignore::Error> {
-    let mut builder = GitignoreBuilder::new(".");
+    let mut builder = rule_builder(".".as_ref());
     for line in lines {
         builder.add_line(None, line)?;
     }
@@ -272,7 +280,7 @@ impl<'a> Walk<'a> {
             .filter(|file| file.is_file())
         {
             let text = fs::read(&file).map_err(|error| unreadable(&file, &error))?;
-            let mut builder = GitignoreBuilder::new(dir);
+            let mut builder = rule_builder(dir);
             for line in String::from_utf8_lossy(&text)
                 .trim_start_matches('\u{feff}')
                 .lines()

@@ -62,9 +62,16 @@ impl UserSettings {
         let named = env::var_os("PIP_CONFIG_FILE").map(PathBuf::from);
         let mut files: Vec<_> = system.iter().map(|dir| dir.join("pip/pip.conf")).collect();
         files.push("/etc/pip.conf".into());
+        let mut user_dir = config_home().map(|dir| dir.join("pip"));
+        // <https://pip.pypa.io/en/stable/topics/configuration/#location>
+        if cfg!(target_os = "macos") {
+            files = vec!["/Library/Application Support/pip/pip.conf".into()];
+            let library = in_variable("HOME", "Library/Application Support/pip");
+            user_dir = library.filter(|dir| dir.is_dir()).or(user_dir);
+        }
         if !named.as_ref().is_some_and(|file| file.exists()) {
             files.extend(in_variable("HOME", ".pip/pip.conf"));
-            files.extend(config_home().map(|dir| dir.join("pip/pip.conf")));
+            files.extend(user_dir.map(|dir| dir.join("pip.conf")));
         }
         files.extend(in_variable("VIRTUAL_ENV", "pip.conf").or_else(|| Some(root.join(".venv/pip.conf"))));
         if named.as_deref() == Some(Path::new("/dev/null")) {

@@ -59,6 +59,12 @@ impl From<CliError> for InstallError {
 impl Installer<'_> {
     /// Installs what the project's own tool would install on the target.
     pub(super) async fn run(&self, exact: &Target) -> Result<Installation, CliError> {
+        if self.tools.uv.is_none() && !cfg!(target_os = "linux") {
+            return Err(CliError::local(
+                "pip would select the packages for this machine, and leave out those that are needed only on Linux",
+                "install uv, and deploy again; nothing was changed",
+            ));
+        }
         self.announce(exact);
         // pip builds only for the interpreter that runs it.
         let builds = self.tools.uv.is_some() || self.tools.python == self.tools.matching;
