@@ -8,6 +8,7 @@ pub(super) mod freeze;
 pub(super) mod marker;
 pub(super) mod ownership;
 mod restore;
+mod retry;
 pub(super) mod save;
 mod save_archive;
 mod snapshot;

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
-use super::{checkpoint, marker::Marker};
+use super::{checkpoint, marker::Marker, retry::Retry};
 use crate::{
     model::{AgentState, CallResponse, text::NOT_SAVED},
     runner::{
@@ -26,12 +26,6 @@ const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long a save is retried before its failure is reported. An election and a new session fit in well.
 const SAVED_WITHIN: Duration = Duration::from_secs(30);
-
-/// The pause after a failed save. It is longer if the attempt was expensive.
-const RETRY: Duration = Duration::from_secs(2);
-
-/// The longest such pause with `sync`. Output that waits for the next attempt must not time out first.
-const MAX_SYNC_RETRY: Duration = Duration::from_secs(5);
 
 /// A lag that exceeds the spec's interval by this much is reported as a failure.
 const MAX_LAG: Duration = Duration::from_secs(60);
@@ -85,11 +79,7 @@ impl Actor {
         // The replicas of a runner often start together, and need not save together.
         let mut ticks = interval_at(Instant::now() + TICK.mul_f64(rand::random()), TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let max_retry = if order.spec.is_sync() {
-            MAX_SYNC_RETRY
-        } else {
-            MAX_LAG
-        };
+        let mut retry = Retry::new(order.spec.is_sync());
         let (mut saved, mut was_quiet, barrier) = (Instant::now(), false, self.checkpoint.barrier());
         loop {
             let began = tokio::select! {
@@ -116,10 +106,13 @@ impl Actor {
                 }
             };
             match result {
-                Ok(true) => saved = began,
+                Ok(true) => {
+                    saved = began;
+                    retry.reset();
+                }
                 Ok(false) => {}
                 Err(failure) if failure.is_temporary => {}
-                Err(_) => sleep((began.elapsed() * 10).clamp(RETRY, max_retry)).await,
+                Err(_) => sleep(retry.pause_after(began.elapsed())).await,
             }
         }
     }
