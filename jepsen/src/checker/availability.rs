@@ -17,6 +17,15 @@ pub(super) fn ended(call: &Call<'_>) -> u64 {
     call.end.map_or(u64::MAX, |end| end.time)
 }
 
+/// The times at which a call shows that its agent answered.
+///
+/// The ends of calls are not enough: when one fault stalls every stream, no call ends until they break and new streams have finished.
+fn answer_times(call: &Call<'_>) -> Vec<u64> {
+    let parts = call.notes().received_ms.into_iter().flatten();
+    let parts = parts.map(|ms| call.invoke.time + ms * (SECOND / 1000));
+    parts.chain(call.is_ok().then(|| ended(call))).collect()
+}
+
 fn succeeded(call: &Call<'_>) -> bool {
     call.answered().is_some_and(|body| body != BROKEN)
 }
@@ -100,8 +109,8 @@ fn planned(workload: &str, calls: &[Call<'_>], faults: &[(&Window, u64)]) -> Ver
 fn status(workload: &str, calls: &[Call<'_>], reads: &[Call<'_>], end: u64) -> Verdict {
     let mut found = Findings::new(workload, "status agrees with the clients");
     for agent in AGENTS {
-        let answered = calls.iter().filter(|call| call.key() == agent && call.is_ok());
-        let mut answered: Vec<_> = answered.map(ended).collect();
+        let own = calls.iter().filter(|call| call.key() == agent);
+        let mut answered: Vec<_> = own.flat_map(answer_times).collect();
         answered.sort_unstable();
         let reads: Vec<_> = reads
             .iter()

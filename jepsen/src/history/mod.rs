@@ -120,6 +120,9 @@ pub struct Notes {
     /// The idempotency key, where the client chose one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
+    /// When the first and the last part of an agent's response arrived, in milliseconds after the call began. A response that broke off has them too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received_ms: Option<[u64; 2]>,
     /// Whether it belongs to the reads after all faults were undone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub last: bool,

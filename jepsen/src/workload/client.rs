@@ -175,6 +175,7 @@ impl WorkloadClient {
         let told = Notes {
             version: outcome.notes.version,
             revision: outcome.notes.revision,
+            received_ms: outcome.notes.received_ms,
             ..ask.notes
         };
         self.recorder.record(Entry {

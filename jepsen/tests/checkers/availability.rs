@@ -110,6 +110,32 @@ fn status_must_agree_with_the_calls() {
 }
 
 #[test]
+fn parts_of_a_stream_show_that_its_agent_answers() {
+    // One stream runs from second 0 until it breaks in second 11, and the next from 11 to 15.
+    let status = |broken_received_ms, next_received_ms| {
+        let mut ops = history(
+            "availability",
+            "0 invoke stream stream null\n1 invoke status stream null\n1 ok status stream true\n0 fail stream stream null\n\
+             0 invoke stream stream null\n0 ok stream stream \"..\"\n0 invoke stream stream null\n",
+        )
+        .ops;
+        for (op, second) in ops.iter_mut().zip([0, 7, 7, 11, 11, 15, 20]) {
+            op.time = second * 1_000_000_000;
+        }
+        ops[3].notes.received_ms = broken_received_ms;
+        ops[5].notes.received_ms = next_received_ms;
+        availability::check(&jepsen::history::History { ops }, "availability").remove(1)
+    };
+    holds(&status(Some([300, 2000]), None));
+    holds(&status(None, Some([1000, 4000])));
+    // The first stream stalled at once, and the gateway held the next one.
+    breaks(
+        &status(Some([300, 600]), Some([3000, 4000])),
+        "while it answered nobody",
+    );
+}
+
+#[test]
 fn a_count_must_not_repeat() {
     let answer = |_: &str, second: u64| Some(if second == 20 { 19 } else { second }.to_string());
     breaks(&judge("outage-machine", answer, |_, _| true)[2], "did not grow");

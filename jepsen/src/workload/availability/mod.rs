@@ -9,7 +9,7 @@ mod slow;
 mod streaks;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
@@ -98,19 +98,27 @@ impl Callers {
             return Outcome::not_yet("no gateway is healthy".into());
         };
         let request = build(gateway);
+        let (began, mut notes) = (Instant::now(), Notes::default());
         let answer = async {
-            let response = request.bearer_auth(&self.token).send().await?;
-            anyhow::Ok((response.status(), response.text().await?))
+            let mut response = request.bearer_auth(&self.token).send().await?;
+            let (status, mut body) = (response.status(), Vec::new());
+            while let Some(part) = response.chunk().await? {
+                body.extend_from_slice(&part);
+                if status.is_success() {
+                    let now = u64::try_from(began.elapsed().as_millis())?;
+                    notes.received_ms.get_or_insert([now; 2])[1] = now;
+                }
+            }
+            anyhow::Ok((status, String::from_utf8_lossy(&body).into_owned()))
         };
         let error = match answer.await {
-            Ok((status, text)) if status.is_success() => {
-                return Outcome::ok(Some(text.into()), Notes::default());
-            }
+            Ok((status, text)) if status.is_success() => return Outcome::ok(Some(text.into()), notes),
             Ok((status, text)) => format!("{gateway}: {status}: {text:.300}"),
             Err(error) => format!("{gateway}: {error:#}"),
         };
         Outcome {
             kind: failure,
+            notes,
             ..Outcome::not_yet(error)
         }
     }
