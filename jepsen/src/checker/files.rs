@@ -30,7 +30,7 @@ pub struct Add {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Audit {
     pub process: String,
-    /// The path of the state directory, which differs between containers.
+    /// The host name and the path of the state directory. Docker containers differ in the first, and other runners in the second.
     pub directory: String,
     /// The result of `PRAGMA integrity_check`.
     pub integrity: String,

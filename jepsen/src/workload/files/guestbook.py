@@ -15,6 +15,7 @@ With `consume`, the program also stores each message of its mailbox as an entry,
 import hashlib
 import json
 import os
+import socket
 import sqlite3
 import sys
 import threading
@@ -131,7 +132,7 @@ def audit() -> Response:
         integrity, rows = str(error), []
     return 200, {
         "process": PROCESS,
-        "directory": str(DATA),
+        "directory": f"{socket.gethostname()}:{DATA}",
         "integrity": integrity,
         "rows": [entry for entry, _ in rows],
         "bad_uploads": [entry for entry, sha256 in rows if not has_upload(entry, sha256)],
