@@ -312,7 +312,13 @@ async fn a_pool_starts_a_dead_container_again_for_the_writes_since_its_last_save
     assert_eq!(fixture.containers(), [&*name]);
     assert!(stage.running("notes").await.replicas[0].went_back.is_none());
 
-    docker(&["rm", "--force", &name]).unwrap();
+    // With fuse-overlayfs, Docker sometimes fails to delete the root file system, and a second call finishes the removal.
+    let remove = || docker(&["rm", "--force", &name]);
+    match remove() {
+        Err(error) if error.to_string().contains("failed to remove root filesystem") => remove(),
+        removed => removed,
+    }
+    .unwrap();
     stage
         .until("notes", |agent| agent.replicas[0].went_back.is_some())
         .await;
