@@ -85,6 +85,29 @@ async fn a_wait_sees_a_late_crash_and_the_end_of_a_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_advice_after_a_crash_shows_its_cause() {
+    let stage = Stage::with_processes(&["a"]).await;
+    // It crashes once, so that its state and reason show no trace of the crash afterwards.
+    let mark = stage.cluster.bundle().join("crashed");
+    let script = format!(
+        "test -e {0} && exec sleep 1000; touch {0}; echo no database; exit 1",
+        mark.display()
+    );
+    let deploy = format!("agent deploy --name once --set update.settle=1m --wait -- {script}");
+    let failed = stage.fed(&deploy, b"").await;
+    assert_eq!(failed.status.code(), Some(1), "{failed:?}");
+    stage
+        .until("once", |agent| agent.restarts == 1 && agent.counts.running == 1)
+        .await;
+    let described = stage.ok("agent get once").await;
+    for advice in [String::from_utf8(failed.stderr).unwrap(), described] {
+        let command = advice.rsplit_once("`quorate ").expect(&advice).1;
+        let output = stage.ok(command.split_once('`').unwrap().0).await;
+        assert_eq!(output, "no database\n", "{advice}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_signal_to_run_removes_its_job() {
     let stage = Stage::with_processes(&["a"]).await;
     let mut signals = vec![Signal::SIGTERM];

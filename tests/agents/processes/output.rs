@@ -65,6 +65,32 @@ async fn lines_that_are_stored_in_parts_are_shown_and_counted_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_previous_log_is_explained() {
+    let stage = Stage::with_processes(&["a"]).await;
+    stage
+        .deploy("web", "echo first; exec sleep 1000", json!({}))
+        .await;
+    stage.running("web").await;
+    let explanation = "replica 1 has no output from an earlier placement";
+    stage.fails("agent logs web --previous", 0, explanation).await;
+    for line in ["agent logs web --previous", "agent logs web --previous -o json"] {
+        assert_eq!(stage.ok(line).await, "");
+    }
+
+    stage.ok("agent update web --env A=1 --wait").await;
+    let shown = stage.fed("agent logs web --previous", b"").await;
+    assert_eq!(shown.stdout, b"first\n");
+    let filtered = stage.fed("agent logs web --previous --tail 0", b"").await;
+    for output in [shown, filtered] {
+        let notes = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && !notes.contains(explanation),
+            "{output:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs Docker"]
 async fn a_log_that_is_gone_is_reported() {
     let mut stage = Stage::with(&["a"]).await;

@@ -173,15 +173,15 @@ impl Goal {
     /// A job is done when it has ended. A new replica of a service must run for `update.settle_seconds`, as in a roll-out.
     fn are_replicas_ready(&mut self, agent: &AgentView, now: Duration) -> Result<bool, CliError> {
         let name = &agent.name;
-        let failed = |reason: &str, option: &str| {
-            let next = format!("`quorate agent logs {name}{option}` shows its output");
+        let failed = |reason: &str| {
+            let next = format!("`quorate agent logs {name}` shows its output");
             Err(CliError::local(
                 format!("agent {name} has failed: {reason}"),
                 next,
             ))
         };
         if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
-            return failed(&agent.reason, "");
+            return failed(&agent.reason);
         }
         if agent.spec.kind == AgentKind::Job {
             return Ok(agent.replicas.iter().all(|one| one.state == AgentState::Stopped));
@@ -198,7 +198,7 @@ impl Goal {
         for replica in &agent.replicas {
             if is_new(replica) && replica.restarts > 0 {
                 let reason = format!("replica {} was restarted: {}", replica.ordinal, replica.reason);
-                return failed(&reason, " --previous");
+                return failed(&reason);
             }
             // One that an earlier change started may be between two crashes.
             let needed = if is_new(replica) || replica.restarts > 0 {

@@ -10,7 +10,7 @@ use crate::{
         output::{Output, Row, age, moment, or_dash, print_lines, word},
     },
     client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
-    model::{Bundles, RolloutState},
+    model::{AgentState, Bundles, RolloutState},
 };
 
 impl Row for AgentView {
@@ -80,7 +80,7 @@ impl Row for AgentView {
     }
 }
 
-fn state(state: crate::model::AgentState, sleeping: bool) -> String {
+fn state(state: AgentState, sleeping: bool) -> String {
     if sleeping { "sleeping".into() } else { word(&state) }
 }
 
@@ -297,6 +297,14 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
                 went_back.describe()
             ))?;
         }
+    }
+    // The reason of a replica that runs again does not say why its last process ended.
+    let has_restarted = |replica: &ReplicaView| replica.restarts > 0 && replica.state == AgentState::Running;
+    if has_details && agent.replicas.iter().any(has_restarted) {
+        print_lines(&format!(
+            "\na process was restarted; `quorate agent logs {}` shows its output and how it ended\n",
+            agent.name
+        ))?;
     }
     Ok(())
 }

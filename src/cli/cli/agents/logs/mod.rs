@@ -189,7 +189,9 @@ async fn show(
         printer.print(text.source, [head.into_bytes(), text.bytes].concat())
     };
     let (mut joiner, mut gaps) = (Joiner::default(), Gaps::default());
+    let mut is_empty = true;
     while let Some(line) = logs.next().await? {
+        is_empty = false;
         gaps.observe(&line);
         if !context.output.is_table() && !context.output.is_names() {
             let mut data = as_sent::json(&line);
@@ -208,6 +210,14 @@ async fn show(
     }
     for text in joiner.flush() {
         print(text).await;
+    }
+    // Users of kubectl expect `--previous` to show the process before a crash, which is in the current log here.
+    if asked.previous && is_empty && asked.since.is_none() && asked.tail != Some(0) {
+        let note = format!(
+            "{prefix}-- replica {} has no output from an earlier placement; omit --previous to see restarts in the current one\n",
+            replica.ordinal
+        );
+        printer.print(OutputSource::Note, note.into_bytes()).await;
     }
     Ok(Some(gaps))
 }
