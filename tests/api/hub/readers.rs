@@ -302,10 +302,12 @@ async fn the_command_line_sends_reads_and_mends() {
         let asked = says("hub subscribe --inbox ops -n 1", 0, "EUR?").await;
         assert!(asked.contains("request="), "{asked}");
     };
-    tokio::join!(
+    let (silence, ()) = tokio::join!(
         says("hub request inbox:ops EUR? --wait 1s --ttl 1h", 6, "--id"),
         reply
     );
+    // The API's advice names its own fields, and the command's advice replaces it.
+    assert!(!silence.contains("ttl_seconds"), "{silence}");
     let answer = async {
         let (client, ops) = (cluster.patient_client(0), "ops".parse().unwrap());
         let asked = ReceiveRequest {

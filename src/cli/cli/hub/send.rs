@@ -164,8 +164,8 @@ fn carry(message: &mut NewMessage, payload: Vec<u8>, is_json: bool) -> Result<()
     Ok(())
 }
 
-/// Says how to go on where it is not known what became of a message.
-fn failure(error: ClientError, message: &NewMessage) -> CliError {
+/// Adds advice on how to retry if the outcome of a message is unknown.
+fn failure(mut error: ClientError, message: &NewMessage) -> CliError {
     let next = match (&message.id, error.code()) {
         (_, Some("forbidden")) if matches!(message.to, Address::Topic(_)) => Some(
             "use a token with the operator role, and a topic that does not start with `cluster`".to_owned(),
@@ -181,6 +181,12 @@ fn failure(error: ClientError, message: &NewMessage) -> CliError {
         )),
         _ => Some("a transient message that is sent again may arrive twice".to_owned()),
     };
+    // The API's detail has the same advice, but names the API's fields instead of the flags.
+    if let ClientError::Refused(problem) = &mut error
+        && problem.code == "no_reply"
+    {
+        problem.detail = "no reply arrived in time, but the request may still be handled".into();
+    }
     CliError::from(error).advised(next)
 }
 
