@@ -137,7 +137,7 @@ pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
             true => "its responses and messages wait until those files are saved",
             false => "if its machine dies, the last second or so can be lost; --sync prevents that",
         };
-        return format!("agent {name} keeps the files that it writes {code}in its home; {risk}");
+        return format!("agent {name} keeps the files that it writes {code}in its private home; {risk}");
     }
     let remedy = match is_supported {
         true => "--keep-files keeps them",
@@ -151,7 +151,7 @@ pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
         ", except its `keep_files`,"
     };
     format!(
-        "agent {name} loses the files that it writes beside its code and in its home{but} at a restart, an update or a move; {remedy}"
+        "agent {name} loses the files that it writes beside its code and in its private home{but} at a restart, an update or a move; {remedy}"
     )
 }
 

@@ -203,7 +203,7 @@ impl Setup {
                 .is_none_or(|home| *home != *kept_dir.join(kept::HOME))
         {
             notes.push(format!(
-                "{FILES_NOTE}$HOME is not kept, because the runner did not create it"
+                "{FILES_NOTE}$HOME is not kept, because it is not the private home, $QUORATE_WORK_DIR"
             ));
         }
         let drops = spec.output == OutputPolicy::Drop;
