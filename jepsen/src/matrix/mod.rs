@@ -37,6 +37,8 @@ pub async fn matrix(options: &MatrixOptions, machine: &Machine) -> Result<bool> 
         !sets.is_empty(),
         "no fault set has such a name, or the shard is empty"
     );
+    std::fs::create_dir_all(&options.store)
+        .with_context(|| format!("cannot create {}", options.store.display()))?;
     let time = options
         .time
         .unwrap_or(if options.quick { QUICK_TIME } else { TIME });
@@ -177,6 +179,23 @@ mod tests {
         for invalid in ["0/3", "4/3", "1/0", "1", "a/b"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_table_is_written_even_if_no_run_starts() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("new");
+        let line = format!(
+            "jepsen matrix --quick --network loopback --binary {0}/missing --store {0}/new",
+            dir.path().display()
+        );
+        let Verb::Matrix(options) = Options::parse_from(line.split(' ')).verb else {
+            unreachable!()
+        };
+        let machine = Machine::find(options.network, None).await.unwrap();
+        assert!(!matrix(&options, &machine).await.unwrap());
+        let table = std::fs::read_to_string(store.join("matrix.md")).unwrap();
+        assert!(table.contains("NOT all passed"), "{table}");
     }
 
     /// Otherwise it would be left out, as what a machine can't do is.
