@@ -145,9 +145,11 @@ export function outlet() {
   if (!open) return h("main", { id: "main", "aria-busy": true }, skeleton());
   const { path, page, render } = open;
   page.sync();
+  const content = render();
+  // A view may learn what else to request only while it renders its object. It is busy until that has arrived too.
+  page.sync();
   const isBusy = page.loading;
   if (!isBusy && !isPreloaded) preloadOthers();
-  const content = render();
   // A view whose object could not be loaded has no heading of its own.
   const heading = !isBusy && !hasHeader(content) && pageHeader({ title: page.params.name ?? "Unavailable" });
   const props = { id: "main", key: path, tabindex: -1, "aria-busy": isBusy, ref: focusKeeper() };

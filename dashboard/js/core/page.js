@@ -48,7 +48,7 @@ export class Page {
   /**
    * Keeps the response of an API path current while the view is open.
    * @template [T=any]
-   * @param {() => string | null | undefined} path Evaluated before each render; nothing is requested while it is null.
+   * @param {() => string | null | undefined} path Evaluated before and after each render; nothing is requested while it is null.
    * @param {import("../api/resource.js").ResourceOptions<T>} [options]
    * @returns {Resource<T>}
    */
