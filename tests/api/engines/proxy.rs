@@ -99,6 +99,13 @@ impl Proxy {
         self.accept(listener);
     }
 
+    /// Waits until there is a connection.
+    pub async fn until_used(&self) {
+        while self.open.load(Ordering::SeqCst) == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     /// Waits until nobody has a connection any more.
     pub async fn until_left(&self) {
         while self.open.load(Ordering::SeqCst) > 0 {
@@ -132,7 +139,11 @@ async fn behave<S: AsyncRead + AsyncWrite + Unpin>(
     match now {
         Mode::Reset => {}
         Mode::Deaf => {
-            let _ = tokio::time::timeout(Duration::from_secs(3600), drain(&mut stream)).await;
+            // A manager keeps waiting for a call while its pings succeed, so the connection must end with the mode.
+            tokio::select! {
+                () = drain(&mut stream) => {}
+                _ = mode.wait_for(|mode| *mode != Mode::Deaf) => {}
+            }
         }
         Mode::Garbage => {
             let _ = stream.read(&mut [0; 4096]).await;

@@ -202,6 +202,9 @@ async fn an_engine_that_fails_holds_up_no_other_and_kills_no_container() {
                 proxy.set(Mode::Reset);
                 proxy.until_left().await;
                 proxy.set(Mode::Deaf);
+                timeout(PATIENCE, proxy.until_used())
+                    .await
+                    .expect("the manager reconnects");
             }
             Some(mode) => proxy.set(mode),
             None => proxy.vanish().await,
