@@ -15,6 +15,14 @@ from slow_engine import SlowEngine
 REGISTRY = Path(__file__).parents[2] / "target/registry/bin/docker-registry"
 
 
+def is_deleted(image: str) -> bool:
+    try:
+        docker("image", "inspect", image)
+    except AssertionError as error:
+        return "No such image" in str(error)
+    return False
+
+
 class ImageTest(WorkerTest):
     def start(self, engine: str = SOCKET) -> None:
         self.host = f"127.0.0.1:{port(1, 7)}"
@@ -90,7 +98,8 @@ class Rebuilds(ImageTest):
         self.prints("first")
         self.remove_agent()
         self.assertEqual(self.tags(), [f"{self.tag}:latest"])
-        self.assertRaisesRegex(AssertionError, "No such image", docker, "image", "inspect", first)
+        # The engine removes the last tag and the image in two steps.
+        until("the first image is deleted", lambda: is_deleted(first))
 
 
 class Registries(ImageTest):
