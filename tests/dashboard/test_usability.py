@@ -19,7 +19,7 @@ WEB = f"{AGENT}, Migrate, Roll back"
 CONTAINER = "Cordon, Drain, Remove"
 KEYS = "/agents/chat/keys?key=alice"
 
-# The actions that each role adds to those of the previous role, as in docs/roles.md. Other views have none.
+# The actions that each role adds to those of the previous role, as in docs/reference/roles.md. Other views have none.
 OFFERED = {
     "/": {"admin": "Make leader"},
     "/agents": {"operator": "Delete, Deploy, Pause, Restart, Resume, Scale, Start, Stop, Wake"},

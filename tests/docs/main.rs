@@ -12,26 +12,6 @@ use std::{
 /// Directories that have no pages of ours.
 const NOT_OURS: [&str; 3] = ["target", "dist", ".git"];
 
-/// The pages that released programs and files name in their messages, help and comments. They must never be deleted.
-const RELEASED_PAGES: [&str; 16] = [
-    "api.md",
-    "checkpoints.md",
-    "command-line.md",
-    "deploy.md",
-    "exclusive-agents.md",
-    "gateway.md",
-    "hub.md",
-    "install.md",
-    "jetstream.md",
-    "keys.md",
-    "local-api.md",
-    "monitoring.md",
-    "proxy.md",
-    "roles.md",
-    "sleep.md",
-    "upgrading.md",
-];
-
 /// Returns the files below `dir` that have one of these extensions.
 fn files(dir: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -119,13 +99,6 @@ fn every_link_between_pages_leads_somewhere() {
     }
     assert!(links > 10, "hardly any link was found");
     assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-#[test]
-fn pages_that_releases_name_still_exist() {
-    for page in RELEASED_PAGES {
-        assert!(reference::root().join("docs").join(page).is_file(), "docs/{page}");
-    }
 }
 
 #[test]

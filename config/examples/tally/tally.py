@@ -1,4 +1,4 @@
-"""An agent that stores its state in an SQLite file and keeps it across migrations. See docs/checkpoints.md."""
+"""An agent that stores its state in an SQLite file and keeps it across migrations. See docs/reference/checkpoints.md."""
 
 import http.client
 import os

@@ -1,4 +1,4 @@
-"""Commits and durable timers, as docs/keys.md describes them."""
+"""Commits and durable timers, as docs/reference/keys.md describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The local API of an agent, as docs/local-api.md describes it."""
+"""The local API of an agent, as docs/reference/local-api.md describes it."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ class LocalApi(Sender):
         """Calls another agent over HTTP, through the proxy, and gives its whole answer, whatever its status is.
 
         The method is POST where there is a `body` or `json`, and GET otherwise. Only GET and HEAD are repeated when their
-        outcome is unknown. The answer has to begin within `timeout` seconds, 120 at most. docs/proxy.md has the
+        outcome is unknown. The answer has to begin within `timeout` seconds, 120 at most. docs/reference/proxy.md has the
         headers that choose a replica or a port.
         """
         sent = {"traceparent": trace_to_send(), "quorate-timeout": str(timeout)}

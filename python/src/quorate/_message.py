@@ -88,7 +88,7 @@ def time_of(millis: int) -> datetime:
 
 
 class Options(TypedDict, total=False):
-    """What a message may have beside its target and its payload. docs/hub.md says what each one means."""
+    """What a message may have beside its target and its payload. docs/reference/messages.md says what each one means."""
 
     id: str
     headers: Mapping[str, str]
@@ -172,7 +172,7 @@ class Firing:
 
 @dataclass(frozen=True)
 class Message:
-    """A message as it is received. docs/hub.md has the fields; `sender` is its `from`."""
+    """A message as it is received. docs/reference/messages.md has the fields; `sender` is its `from`."""
 
     number: int
     id: str

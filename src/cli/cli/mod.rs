@@ -309,7 +309,7 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
             return Box::pin(cluster::snapshot::inspect(&asked, &output)).await;
         }
         CliCommand::Init(asked) => return deploy::init::run(asked, &output),
-        CliCommand::AgentApi => return output::print(include_bytes!("../../../docs/local-api.md")),
+        CliCommand::AgentApi => return output::print(include_bytes!("../../../docs/reference/local-api.md")),
         CliCommand::Login(asked) => return Box::pin(access::login::login(&global, asked, &output)).await,
         CliCommand::Context(verb) => return Box::pin(access::context::run(&global, verb, &output)).await,
         CliCommand::Man(asked) => return args::help::manual(&asked, command, &output),

@@ -208,7 +208,7 @@ fn refused(status: u16, code: &str) -> (u8, Option<&'static str>) {
             UNAVAILABLE,
             Some(
                 "start the missing managers, which are listed by `quorate cluster status` (or in a manager's log, if the cluster \
-                 has not formed yet); see \"When the quorum is lost\" in docs/command-line.md",
+                 has not formed yet); see \"When the quorum is lost\" in docs/recovery.md",
             ),
         ),
         (502, "engine_unreachable") => (

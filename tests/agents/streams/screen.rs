@@ -13,7 +13,7 @@ use crate::{
     support::PATIENCE,
 };
 
-/// A client that paints the frames as `docs/api.md` describes.
+/// A client that paints the frames as `docs/reference/api.md` describes.
 struct Screen {
     socket: WebSocketStream<reqwest::Upgraded>,
     rows: Vec<String>,

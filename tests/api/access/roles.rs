@@ -4,7 +4,7 @@ use quorate::{client::types::TokenRequest, model::Role};
 
 use crate::manager::Manager;
 
-/// The description names the least role for each call as the scope of its token, and `docs/roles.md` shows that.
+/// The description names the least role for each call as the scope of its token, and `docs/reference/roles.md` shows that.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_call_lets_in_whom_its_description_names_and_nobody_else() {
     let manager = Manager::start().await;

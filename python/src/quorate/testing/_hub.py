@@ -1,4 +1,4 @@
-"""Mailboxes, dead letters and the simulated clock. It follows the rules of docs/hub.md, and runs no agent."""
+"""Mailboxes, dead letters and the simulated clock. It follows the rules of docs/reference/messages.md, and runs no agent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commits, the firing of timers, and the operators' calls for keys. It follows the rules of docs/keys.md."""
+"""Commits, the firing of timers, and the operators' calls for keys. It follows the rules of docs/reference/keys.md."""
 
 from __future__ import annotations
 

@@ -116,7 +116,7 @@ fn roles(description: &Value) -> String {
 #[test]
 fn the_page_about_roles_says_what_the_description_says() {
     const TABLE: &str = "<!-- from the API's description, by QUORATE_GOLDEN=write -->\n";
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/roles.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/roles.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let (before, _) = text.split_once(TABLE).unwrap();
     let expected = format!("{before}{TABLE}\n{}", roles(&description()));

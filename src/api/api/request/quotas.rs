@@ -1,4 +1,4 @@
-//! What callers may have of this manager at a time. `docs/api.md` tells the figures.
+//! What callers may have of this manager at a time. `docs/reference/api.md` tells the figures.
 //!
 //! Each is shared as [`Quota`] does it: no token has more than half, and there always is something left for operators and
 //! admins. How often a token may call is bounded beside that, by [`rate`](crate::http::rate).

@@ -1,4 +1,4 @@
-//! `…/exec` of agents and containers: a WebSocket to a command that runs there. `docs/api.md` has the messages.
+//! `…/exec` of agents and containers: a WebSocket to a command that runs there. `docs/reference/api.md` has the messages.
 //!
 //! The audit says who asked and where, before anything runs. It has no arguments, which may be secrets. The command is
 //! killed when its client goes or falls silent, when the client's token ends, and when this manager stops.

@@ -1,4 +1,4 @@
-//! `…/proxy` of agents and containers, and `…/port-forward`: calls to what listens there. `docs/proxy.md` says what holds.
+//! `…/proxy` of agents and containers, and `…/port-forward`: calls to what listens there. `docs/reference/proxy.md` says what holds.
 //!
 //! The audit says who has called what, before anything is sent, and once in a while: the log is no access log. A call is cut off
 //! when its token ends, when another placement acts for its exclusive replica, and when this manager stops.

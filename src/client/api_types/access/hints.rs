@@ -25,7 +25,7 @@ const PHRASES: [(&str, &str); 15] = [
 ];
 const SETTINGS: &str = "change the cluster's settings";
 
-/// Whether a scoped operator can run a command, given as the words after `quorate`. `docs/roles.md` has the calls behind them.
+/// Whether a scoped operator can run a command, given as the words after `quorate`. `docs/reference/roles.md` has the calls behind them.
 fn is_open(words: &[&str]) -> bool {
     match words {
         ["cluster", "status", ..]

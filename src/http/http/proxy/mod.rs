@@ -3,7 +3,7 @@
 //! [`Outbound::of`] validates a request before any connection is opened for it, and [`Outbound::send`] sends it. Bodies are streamed
 //! with backpressure and never buffered. A connection carries one request, which is framed again as HTTP/1.1, so the target sees
 //! exactly one request even if the sender gave two conflicting lengths. The `rules` module decides which headers are
-//! forwarded. `docs/proxy.md` lists the guarantees.
+//! forwarded. `docs/reference/proxy.md` lists the guarantees.
 //!
 //! The gateway uses `PublicRequest` instead, which keeps cookies and redirects, and sends several requests over one connection.
 //!

@@ -1,4 +1,4 @@
-//! Topics of the hub (the message broker) that are stored in a NATS JetStream stream. `docs/jetstream.md` describes them for users.
+//! Topics of the hub (the message broker) that are stored in a NATS JetStream stream. `docs/reference/jetstream.md` describes them for users.
 //!
 //! ```text
 //!  send:    a manager checks the message on a linearizable read, signs it with its recipients, and appends it to the stream

@@ -1,4 +1,4 @@
-//! What managers and runners say to each other before the bytes of a call through the proxy flow. `docs/proxy.md` says what holds.
+//! What managers and runners say to each other before the bytes of a call through the proxy flow. `docs/reference/proxy.md` says what holds.
 
 use serde::{Deserialize, Serialize};
 

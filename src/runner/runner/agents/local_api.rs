@@ -1,4 +1,4 @@
-//! The local API of one agent: who it is, signs of life, its configs, secrets and checkpoint, the hub, and other agents. `docs/local-api.md` has the calls.
+//! The local API of one agent: who it is, signs of life, its configs, secrets and checkpoint, the hub, and other agents. `docs/reference/local-api.md` has the calls.
 //!
 //! Each process has a listener and a token of its own, so no agent can use up another one's connections. Both end with the
 //! process, and an exclusive agent is refused while its runner holds no lease.

@@ -1,5 +1,5 @@
 //! The endpoints of the hub (the message broker) in the runner's local API for agents, under `/v1/hub/`, and those for
-//! commits and state. See `docs/hub.md` and `docs/keys.md`.
+//! commits and state. See `docs/reference/messages.md` and `docs/reference/keys.md`.
 //!
 //! The runner adds the caller's placement (its assignment to this container) and epoch (that assignment's fencing token) to each
 //! call, retries the call while it switches managers, and tracks which messages have reached the agent's process.

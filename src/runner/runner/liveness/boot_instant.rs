@@ -2,7 +2,7 @@
 //!
 //! The clocks of `std` and tokio stop during a suspend. With them, an exclusive agent would resume and use the rest of a lease
 //! that the managers consider long expired. A machine cannot detect that it was *paused* from outside, as a virtual machine can
-//! be; `docs/exclusive-agents.md` describes what to do about that.
+//! be; `docs/reference/leases.md` describes what to do about that.
 
 use std::{
     io,

@@ -18,7 +18,7 @@ from urllib.parse import urljoin
 from exchanges import ALWAYS, EXCHANGES, PREFIX
 
 PATIENCE = 60
-DOCS = Path(__file__).parents[4] / "docs/proxy.md"
+DOCS = Path(__file__).parents[4] / "docs/reference/proxy.md"
 
 # A streaming reverse proxy with WebSockets.
 CONFIG = """

@@ -35,7 +35,7 @@ class Exchange:
     line: str = "GET /a/b"
     request: str = raw()
     response: str = reply(sized())
-    # What Quorate does instead. The name must then be a row in docs/proxy.md.
+    # What Quorate does instead. The name must then be a row in docs/reference/proxy.md.
     intended: dict = field(default_factory=dict)
 
 

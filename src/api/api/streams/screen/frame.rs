@@ -3,7 +3,7 @@
 use avt::{Cell, Color, Pen, Rgb};
 use serde::Serialize;
 
-/// The changes to a screen since the previous frame. `docs/api.md` describes the fields.
+/// The changes to a screen since the previous frame. `docs/reference/api.md` describes the fields.
 #[derive(Debug, Serialize)]
 pub(super) struct Frame {
     pub rows: usize,
