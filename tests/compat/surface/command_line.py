@@ -50,16 +50,12 @@ def verbs_and_flags(release: Release) -> Entries:
     _, script = release.run("completion", "bash")
     edges = re.findall(r'^ +(quorate\w*),([\w-]+)\)\n +cmd="(\w+)"', script, re.MULTILINE)
     options = dict(re.findall(r'^ +(quorate\w*)\)\n +opts="(.*)"', script, re.MULTILINE))
-    declaration = r'\balias = "([\w-]+)"[^\]]*\]\s*(?:pub\S* )?(\w+):'
-    aliases = re.findall(declaration, release.text("src/**/*.rs"))
     entries: Entries = {}
 
     def walk(node: str, verb: str) -> None:
         flags = dict(documented(full_help(release, *verb.split()[1:])))
         listed = [word for word in options.get(node, "").split() if word.startswith("-")]
-        # An alias is declared in the source beside the field of its flag.
-        unlisted = [f"--{alias}" for alias, field in aliases if f"--{field.replace('_', '-')}" in listed]
-        for flag in listed + unlisted:
+        for flag in listed:
             known = flag in flags or f"quorate {flag}" in entries
             if not known and (kind := probe(release, f"{verb} {flag}")):
                 flags[flag] = kind

@@ -1,6 +1,6 @@
-//! Every entry of a release's public surface still exists, with the same type. Additions pass.
+//! Every entry that the manual of the last release shows still exists, with the same type. Additions pass.
 //!
-//! `record.py` wrote the files of each release. The same script reads today's build, so both sides are read alike.
+//! `record.py` wrote the release's files. The same script reads today's build, so both sides are read alike.
 
 use std::{
     collections::BTreeMap,

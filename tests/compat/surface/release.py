@@ -18,7 +18,7 @@ class Release:
     binary: str
     source: Path
     scratch: Path
-    # The entries of earlier releases. Hidden aliases are listed nowhere, so these are tried one by one.
+    # The entries that are already recorded. Those that this build does not list are tried one by one.
     recorded: Entries
 
     def run(self, *words: str, env: Mapping[str, str] | None = None) -> tuple[int, str]:
