@@ -1,4 +1,4 @@
-# The two commands of the README are `make demo` and `make test`.
+# `make help` lists the targets. It prints the `##` line above each one, under the `##@` headings.
 
 CARGO ?= cargo
 ARGS ?=
@@ -37,57 +37,74 @@ SIMULATION = --package quorate-simulation --features quorate-simulation/simulati
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test --locked --profile simulation $(SIMULATION) \
 	-- --nocapture $(ARGS)
 
-.PHONY: demo quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static short planted faults simulation jepsen \
+.PHONY: demo help quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static short planted simulation jepsen \
 	soak measure bench scale profiling build release client client-macos install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
 
-## A cluster that outlives its leader and a container; ARGS=--once to end by itself.
+##@ Try it
+
+## Run a cluster that outlives its leader and a container (the default)
+# ARGS=--once makes it exit by itself.
 demo: quick
 	target/quick/quorate demo $(ARGS)
 
-## target/quick/quorate: static and not optimised, for a first try.
+## List the targets
+help:
+	@awk -F: '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+		/^## / { summary = substr($$0, 4) } \
+		/^[a-z][a-z0-9-]*:/ && summary { printf "  %-16s %s\n", $$1, summary; summary = "" }' Makefile
+
+## Build target/quick/quorate: static and not optimised
 quick:
 	$(DEBUG_CARGO) CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false \
 		$(CARGO) build $(DEBUG_FLAGS) --package quorate --bin quorate $(EMBED)
 	@mkdir -p target/quick
 	strip -o target/quick/quorate target/$(TARGET)/debug/quorate
 
-## The tests that need only the build tools and python3. In each tier, ARGS='TEXT...' selects tests by a part of their name.
+##@ Test
+
+## Run the tests that need only the build tools and python3
+# In each tier, ARGS='TEXT...' selects tests by a part of their name.
 test: TEST_PACKAGES = --workspace --exclude quorate-bench
 test: static
 	@$(TIERS) test --only $(ARGS)
 
-## The tests that need Docker, root, Redis, NATS, a browser or an SDK. Run `make tools` first.
+## Run the tests that need Docker, root, servers, a browser or an SDK
+# Run `make tools` first.
 test-system: static
 	@$(TIERS) test-system --only $(ARGS)
 
-## The Docker tests of `make test-system`, on a private engine with the containerd image store. It needs root and `make tools`.
-## The engine's network has no route to PyPI, so the tests that install packages with uv are left out.
+## Run the Docker tests on the containerd image store
+# It needs root and `make tools`, and starts a private engine. That engine's network has no route to PyPI, so the tests that
+# install packages with uv are left out.
 test-containerd: static
 	@.ci/prepare containerd
 	@.ci/with-containerd-store $(TIERS) test-system --needing Docker --without uv --only $(ARGS)
 
-## Failpoints, floods, the simulation, the quick fault sets and the planted bugs. It needs root and `make tools`.
+## Run failpoints, floods, the simulation, fault sets and planted bugs
+# It needs root and `make tools`.
 test-faults: static
 	@$(TIERS) test-faults --only $(ARGS)
 
-## The lints and all three tiers.
+## Run the lints and all three tiers
 test-all: lint
 	@$(MAKE) --no-print-directory static
 	@$(TIERS) test test-system test-faults $(CGROUP1)
 
-## `make test`, and the part of the other tiers that .ci/sample.txt lists.
+## Run `make test`, and the other tests that .ci/sample.txt lists
 test-ci: static
 	@$(TIERS) test test-system test-faults $(CGROUP1) --sample
 
-## NAME=FUNCTION builds and runs one test of any tier, and nothing else.
+## Build and run one test of any tier: NAME=FUNCTION
 test-one:
 	@$(TIERS) --one '$(NAME)'
 
-## Installs what `make lint` and the other tiers need; ARGS=lint, bench or cgroup2 for one of those targets. No other target installs system packages.
+## Install what the lints and the other tiers need
+# ARGS=lint, bench or cgroup2 installs the tools of that target. No other target installs system packages.
 tools:
 	.ci/prepare --system $(or $(ARGS),test)
 
-## Formatting, licences, and the linters and type checkers of Rust, Python and JavaScript. Run `make tools` first.
+## Check formatting, licences, lints and types
+# Run `make tools` first.
 lint:
 	$(CARGO) fmt --all --check
 	.ci/deny
@@ -96,69 +113,83 @@ lint:
 	$(TEST_CARGO) clippy $(TEST_FLAGS) --workspace --all-targets -- -D warnings
 	$(TEST_CARGO) clippy $(TEST_FLAGS) $(SIMULATION) -- -D warnings
 
-## The test programs, and target/static/quorate, which tests copy into containers.
+## Format the Rust code
+fmt:
+	$(CARGO) fmt --all
+
+## Build the test programs and target/static/quorate
+# Tests copy that binary into containers.
 static:
 	@.ci/prepare compiler
 	$(TEST_CARGO) build $(TEST_FLAGS) $(TEST_PACKAGES) $(TARGETS)
 	@mkdir -p target/static
 	strip -o target/static/quorate target/$(TARGET)/debug/quorate
 
-## A few fault sets with every workload, against managers built as the tests are.
+## Run a few fault sets with every workload, on the test build
 short: static
 	target/$(TARGET)/debug/jepsen matrix --quick --store target/jepsen $(ARGS)
 	@grep -qF ', 0 left out;' target/jepsen/matrix.md || { echo "fault sets were left out: run \`make tools\`, and this as root" >&2; exit 1; }
 
-## Checks that tests catch each planted bug; ARGS='BUG...' for some of them.
+## Check that the tests catch each planted bug
+# ARGS='BUG...' selects some of them.
 planted: static
 	.ci/planted $(ARGS)
 
-faults: test-faults
-
-## The released versions against this one: Rust API, old clients and a rolling upgrade. It needs the git history.
+## Check the clients, data and upgrades of earlier releases
+# It needs the git history.
 compat: quick
 	python3 tests/compat/releases/run.py --binary target/quick/quorate $(ARGS)
 
-## Limits under control groups v1. It needs root, and a kernel that has them mounted.
+## Test limits under control groups v1
+# It needs root, and a kernel that has them mounted.
 cgroup1: static
 	@$(TIERS) cgroup1
 
-## Limits under control groups v2, in QEMU with Debian's kernel. It needs x86-64.
+## Test limits under control groups v2, in QEMU
+# It boots Debian's kernel, and needs x86-64.
 cgroup2: static
 	@.ci/prepare cgroup2
 	tests/cgroup2/run target/static/quorate
 
-## Consensus and the control loops on a simulated clock, network and disk; SEEDS=3000 for more, SEED=17 for one. It has an
-## optimised build of its own, without the API, TLS, sled and real runners.
+## Simulate consensus and the control loops: SEEDS=3000 or SEED=17
+# The clock, the network and the disk are simulated. It has an optimised build of its own, without the API, TLS, sled and real runners.
 simulation:
 	$(SIMULATE)
 
-## What depends on the machine: how soon things are noticed, what streams cost. Leave it alone meanwhile; ROUNDS=5 for more.
+##@ Measure and stress
+
+## Run the tests that report times, alone on the machine
+# ROUNDS=5 repeats them more often.
 measure: static
 	.ci/measure $(ROUNDS)
 
-## Quorate and etcd, measured in turn on this machine; ARGS=hub measures messages beside JetStream, ARGS=keys keys, timers and sleep, ARGS=gateway the gateway beside nginx, ARGS=nomad deploys beside Nomad, ARGS=files saves beside Litestream and restic, ARGS=outages what callers see in an outage, and ARGS='hub --help' says more.
+## Run the benchmarks: ARGS=--help lists them
+# Without ARGS, it measures Quorate and etcd in turn. See docs/contributing/benchmarks.md for the others.
 bench:
 	@.ci/prepare bench
 	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench $(ARGS)
 
-## What 5,000 runner sessions cost three managers, and how long changes and the dashboard take then; ARGS=--help says more.
+## Measure three managers with 5,000 runner sessions
+# ARGS=--help lists the options.
 scale:
 	@.ci/prepare browser
 	$(CARGO) build --release --locked --package quorate --package quorate-bench --bins
 	target/release/quorate-bench scale $(ARGS)
 
-## docs/images/dashboard.png, and every view of the dashboard in both themes in target/screenshots.
+## Take pictures of the dashboard
+# It writes docs/images/dashboard.png, and every view in both themes to target/screenshots.
 screenshots: quick
 	@.ci/prepare browser
 	QUORATE_PROGRAM=$(CURDIR)/target/quick/quorate tests/dashboard/run screenshots.py $(ARGS)
 
-## Every fault set with every workload against real managers, and a table. Linux, best as root: see jepsen/README.md.
+## Run every fault set with every workload, on the release build
+# It needs Linux, and root for some faults: see jepsen/README.md.
 jepsen: build static
 	$(CARGO) build --release --locked --package jepsen
 	target/release/jepsen matrix --static-binary target/static/quorate $(ARGS)
 
-## The matrix and a thousand other simulations, again and again, until something does not hold or it is stopped.
+## Repeat the fault sets and new simulation seeds until one fails
 soak: build static
 	$(CARGO) build --release --locked --package jepsen
 	@from=$${FROM:-10000}; while target/release/jepsen matrix --static-binary target/static/quorate $(ARGS) && \
@@ -166,17 +197,19 @@ soak: build static
 		from=$$((from + 1000)); \
 	done; exit 1
 
-## target/profiling/quorate and quorate-bench: optimised, with line tables and without LTO. For tuning, not for published figures.
+## Build target/profiling/quorate and quorate-bench for a profiler
+# They are optimised, with line tables and without LTO. Use them for tuning, not for published figures.
 profiling:
 	$(CARGO) build --profile profiling --locked --package quorate --package quorate-bench --bins
 
+##@ Build and release
+
+## Build target/release/quorate, linked dynamically
 build:
 	$(CARGO) build --release --locked
 
-fmt:
-	$(CARGO) fmt --all
-
-## dist/quorate: static, so that it runs in any container, and stripped. The one with symbols stays below target/.
+## Build dist/quorate: optimised, static and stripped
+# It is static so that it runs in any container. The binary with symbols stays below target/.
 release:
 	RUSTFLAGS="$(STATIC) -C symbol-mangling-version=v0" \
 		$(CARGO) rustc --release --locked --bin quorate --target $(TARGET) -- \
@@ -184,36 +217,42 @@ release:
 	mkdir -p dist
 	install -s -m 755 target/$(TARGET)/release/quorate dist/
 
-## dist/client/quorate: only the client's commands, for this machine. It needs nothing of Linux.
+## Build dist/client/quorate, with only the client's commands
+# It is for this machine, and does not depend on Linux.
 client:
 	$(CARGO) build --profile $(PROFILE) --locked --package quorate-cli --bin quorate-cli
 	mkdir -p dist/client
 	install -m 755 target/$(PROFILE)/quorate-cli dist/client/quorate
 
-## dist/macos-arm64/quorate: the same for a Mac with Apple silicon, linked on Linux. It installs its own Rust and Zig in target/macos.
+## Build that client for a Mac with Apple silicon, on Linux
+# It writes dist/macos-arm64/quorate, and installs its own Rust and Zig in target/macos.
 client-macos:
 	@.ci/prepare macos
 	PATH="$(CURDIR)/target/macos/bin:$(CURDIR)/target/zigbuild/bin:$$PATH" cargo-zigbuild build --profile $(PROFILE) --locked \
 		--target aarch64-apple-darwin --target-dir target/client-macos --package quorate-cli --bin quorate-cli
 	install -D -m 755 target/client-macos/aarch64-apple-darwin/$(PROFILE)/quorate-cli dist/macos-arm64/quorate
 
-## Installs ~/.local/bin/quorate; PREFIX=/usr/local for another place, PROFILE=quick for the build of `make demo`.
+## Install ~/.local/bin/quorate: PREFIX=/usr/local, PROFILE=quick
+# PROFILE=quick installs the build of `make demo`.
 install: $(PROFILE)
 	install -D -m 755 $(if $(filter quick,$(PROFILE)),target/quick,dist)/quorate $(DESTDIR)$(PREFIX)/bin/quorate
 
-## The files of a release page, in dist/: tarball, .deb, Python wheel and sdist, checksums.
+## Build the tarball, .deb, wheel, sdist and checksums in dist/
 dist: release
 	config/packaging/build dist/quorate
 
-## Installs the .deb and the wheel in a clean container and runs an agent from them; ARGS=IMAGE for another image.
+## Run an agent from the .deb and the wheel in a clean container
+# ARGS=IMAGE selects another image.
 dist-check: dist
 	config/packaging/check $(ARGS)
 
-## Follows docs/install.md on machines with systemd, from the .deb to a restore. It needs root, `make tools`, dpkg and debootstrap.
+## Follow docs/install.md on machines with systemd
+# It goes from the .deb to a restore, and needs root, `make tools`, dpkg and debootstrap.
 test-guide: static
 	tests/setup/run -m unittest --verbose test_guide
 
-## The image quorate:latest: the release, and this machine's root certificates.
+## Build the container image quorate:latest
+# It has the release, and this machine's root certificates.
 image: release
 	cp config/docker/Dockerfile dist/
 	install -D -m 644 /etc/ssl/certs/ca-certificates.crt dist/roots/etc/ssl/certs/ca-certificates.crt

@@ -1,5 +1,6 @@
 //! Checks the documentation: every link to a page, a heading or the code resolves, and the generated pages are up to date.
 
+mod make_help;
 mod reference;
 mod spec;
 mod tour;
