@@ -35,7 +35,7 @@ fn no_test_skips_itself() {
             {
                 let text = fs::read_to_string(&path).unwrap();
                 let sign = signs.iter().find(|sign| text.contains(*sign));
-                assert_eq!(sign, None, "{}: see \"Tiers\" in CONTRIBUTING.md", path.display());
+                assert_eq!(sign, None, "{}: see docs/contributing/testing.md", path.display());
             }
         }
     }
