@@ -181,7 +181,7 @@ scale:
 # It writes docs/images/dashboard.png, and every view in both themes to target/screenshots.
 screenshots: quick
 	@.ci/prepare browser
-	QUORATE_PROGRAM=$(CURDIR)/target/quick/quorate tests/dashboard/run screenshots.py $(ARGS)
+	QUORATE_PROGRAM=$(CURDIR)/target/quick/quorate tests/python/run dashboard.screenshots $(ARGS)
 
 ## Run every fault set with every workload, on the release build
 # It needs Linux, and root for some faults: see jepsen/README.md.
@@ -249,7 +249,7 @@ dist-check: dist
 ## Follow docs/install.md on machines with systemd
 # It goes from the .deb to a restore, and needs root, `make tools`, dpkg and debootstrap.
 test-guide: static
-	tests/setup/run -m unittest --verbose test_guide
+	tests/python/run setup.test_guide
 
 ## Build the container image quorate:latest
 # It has the release, and this machine's root certificates.

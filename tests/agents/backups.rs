@@ -1,22 +1,9 @@
-//! Scheduled backups and restores. The tests are in `tests/backups`, and start a `quorate dev` of their own.
+//! Scheduled backups and restores. The tests are in `tests/python/backups`, and start a `quorate dev` of their own.
 
-use std::process::Command;
-
-use crate::{
-    python::{at, passes},
-    stage::QUORATE,
-    support::{ports::Ports, tools::installed},
-};
+use crate::{python_modules::run_with_server, support::tools::installed};
 
 fn run(name: &str) {
-    let (cluster, s3) = (Ports::take(30), Ports::take(10));
-    passes(
-        Command::new(at("tests/backups/run"))
-            .args(["-m", "unittest", "--verbose", name])
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", cluster.first.to_string())
-            .env("S3_PORT", s3.first.to_string()),
-    );
+    run_with_server("backups", name, "S3_PORT");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The dashboard in Chromium.
 
 crate::python_modules::modules! {
-    "tests/dashboard", "make test-system: needs a browser, Docker":
+    "dashboard", "make test-system: needs a browser, Docker":
     test_agent_streams,
     test_agents,
     test_containers,

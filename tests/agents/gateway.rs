@@ -1,7 +1,7 @@
 //! The gateway, with the official MCP and A2A clients and with Chromium.
 
 crate::python_modules::modules! {
-    "tests/gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble, nanoidp":
+    "gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble, nanoidp":
     test_a2a,
     test_access,
     test_acme,
@@ -22,7 +22,7 @@ crate::python_modules::modules! {
 #[ignore = "make test-system: needs Pebble"]
 fn deploy_prints_urls_with_certificates() {
     crate::python_modules::run(
-        "tests/gateway",
+        "gateway",
         "test_acme.Certificates.test_deploy_prints_urls_that_work",
     );
 }

@@ -1,22 +1,9 @@
-//! Namespaces and scoped tokens. The tests are in `tests/namespaces`, and start a `quorate dev` of their own.
+//! Namespaces and scoped tokens. The tests are in `tests/python/namespaces`, and start a `quorate dev` of their own.
 
-use std::process::Command;
+use crate::python_modules::{self, assert_all_listed};
 
-use crate::{
-    python::{at, passes},
-    python_modules::assert_all_listed,
-    stage::QUORATE,
-    support::ports::Ports,
-};
-
-fn run(module: &str) {
-    let ports = Ports::take(30);
-    passes(
-        Command::new(at("tests/namespaces/run"))
-            .args(["-m", "unittest", "--verbose", module])
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", ports.first.to_string()),
-    );
+fn run(name: &str) {
+    python_modules::run("namespaces", name);
 }
 
 #[test]
@@ -64,7 +51,7 @@ fn every_example_works_in_two_namespaces() {
 #[test]
 fn every_python_module_is_run() {
     assert_all_listed(
-        "tests/namespaces",
+        "namespaces",
         &[
             "test_examples",
             "test_grants",

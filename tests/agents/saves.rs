@@ -1,24 +1,12 @@
-//! Incremental saves of real programs. The tests are in `tests/saves`, and start a `quorate dev` of their own.
-
-use std::process::Command;
+//! Incremental saves of real programs. The tests are in `tests/python/saves`, and start a `quorate dev` of their own.
 
 use crate::{
-    python::{at, passes},
-    stage::QUORATE,
-    support::{
-        ports::Ports,
-        tools::{installed, require_root},
-    },
+    python_modules,
+    support::tools::{installed, require_root},
 };
 
 fn run(name: &str) {
-    let ports = Ports::take(30);
-    passes(
-        Command::new(at("tests/saves/run"))
-            .args(["-m", "unittest", "--verbose", name])
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", ports.first.to_string()),
-    );
+    python_modules::run("saves", name);
 }
 
 #[test]

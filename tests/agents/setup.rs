@@ -1,20 +1,9 @@
-//! `quorate setup` and its companions. The tests are in `tests/setup`.
+//! `quorate setup` and its companions. The tests are in `tests/python/setup`.
 
-use crate::{
-    python::{at, from_source, passes},
-    stage::QUORATE,
-    support::ports::Ports,
-};
+use crate::python_modules;
 
-fn run(test: &str) {
-    let ports = Ports::take(15);
-    passes(
-        from_source()
-            .args(["--verbose", test])
-            .current_dir(at("tests/setup"))
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", ports.first.to_string()),
-    );
+fn run(name: &str) {
+    python_modules::run("setup", name);
 }
 
 #[test]

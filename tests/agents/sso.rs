@@ -1,23 +1,12 @@
-//! Single sign-on with real issuers. The tests are in `tests/sso`, and start a `quorate dev` of their own.
-
-use std::process::Command;
+//! Single sign-on with real issuers. The tests are in `tests/python/sso`, and start a `quorate dev` of their own.
 
 use crate::{
-    python::{at, passes},
-    python_modules::assert_all_listed,
-    stage::QUORATE,
-    support::{ports::Ports, tools::installed},
+    python_modules::{assert_all_listed, run_with_server},
+    support::tools::installed,
 };
 
-fn run(module: &str) {
-    let (cluster, issuer) = (Ports::take(30), Ports::take(10));
-    passes(
-        Command::new(at("tests/sso/run"))
-            .args(["-m", "unittest", "--verbose", module])
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", cluster.first.to_string())
-            .env("ISSUER_PORT", issuer.first.to_string()),
-    );
+fn run(name: &str) {
+    run_with_server("sso", name, "ISSUER_PORT");
 }
 
 #[test]
@@ -51,7 +40,7 @@ fn a_person_signs_in_at_glewlwyd() {
 #[test]
 fn every_python_module_is_run() {
     assert_all_listed(
-        "tests/sso",
+        "sso",
         &["test_glewlwyd", "test_jobs", "test_people", "test_rules"],
     );
 }

@@ -1,7 +1,7 @@
 //! The export of logs and traces, with the official OpenTelemetry packages.
 
 crate::python_modules::modules! {
-    "tests/telemetry", "make test-system: needs the OpenTelemetry SDK":
+    "telemetry", "make test-system: needs the OpenTelemetry SDK":
     test_output,
     test_sdk,
     test_settings,

@@ -1,25 +1,10 @@
 //! Workers that offer their Docker Engine through their session, and the Compose set-up of `config/docker`.
 
-use std::env;
+use crate::{python_modules, support::tools::require_docker};
 
-use crate::{
-    python::{at, from_source, passes},
-    stage::QUORATE,
-    support::{ports::Ports, tools::require_docker},
-};
-
-fn run(tests: &str) {
+fn run(name: &str) {
     require_docker();
-    let ports = Ports::take(30);
-    let modules = env::join_paths([at("python/src"), at("python/tests")]).unwrap();
-    passes(
-        from_source()
-            .args(["--verbose", tests])
-            .current_dir(at("tests/workers"))
-            .env("PYTHONPATH", modules)
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", ports.first.to_string()),
-    );
+    python_modules::run("workers", name);
 }
 
 #[test]

@@ -84,7 +84,7 @@ async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
         let is_shown = [' ', '{']
             .iter()
             .any(|next| shown.contains(&format!("\n{name}{next}")));
-        // These have a series only for an object that this cluster lacks. `tests/health` provokes each of them.
+        // These have a series only for an object that this cluster lacks. `tests/python/health` provokes each of them.
         let is_declared =
             health::ALL.iter().any(|gauge| gauge.0 == name) && shown.contains(&format!("# TYPE {name} "));
         // This manager has no Redis.

@@ -378,7 +378,7 @@ fn files_of_the_dashboard_are_short() {
     let (mut wrong, mut count) = (Vec::new(), 0);
     let mut pending = vec![
         (root().join("dashboard"), LONGEST_FILE),
-        (root().join("tests/dashboard"), LONGEST_TEST_FILE),
+        (root().join("tests/python"), LONGEST_TEST_FILE),
     ];
     while let Some((path, longest)) = pending.pop() {
         if path.is_dir() {

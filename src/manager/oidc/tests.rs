@@ -1,4 +1,4 @@
-//! Tests of verification and of the access that rules give. `tests/sso` has the tests with real issuers.
+//! Tests of verification and of the access that rules give. `tests/python/sso` has the tests with real issuers.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,21 +1,9 @@
-//! Cluster health, the summary and the metrics during failures. The tests are in `tests/health`, and start a `quorate dev` of their own.
+//! Cluster health, the summary and the metrics during failures. The tests are in `tests/python/health`, and start a `quorate dev` of their own.
 
-use std::process::Command;
-
-use crate::{
-    python::{at, passes},
-    stage::QUORATE,
-    support::{ports::Ports, tools::require_root},
-};
+use crate::{python_modules, support::tools::require_root};
 
 fn run(name: &str) {
-    let ports = Ports::take(30);
-    passes(
-        Command::new(at("tests/health/run"))
-            .args(["-m", "unittest", "--verbose", name])
-            .env("QUORATE_PROGRAM", QUORATE)
-            .env("QUORATE_PORT", ports.first.to_string()),
-    );
+    python_modules::run("health", name);
 }
 
 #[test]

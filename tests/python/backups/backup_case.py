@@ -3,13 +3,10 @@
 import json
 import os
 import shutil
-import ssl
 import subprocess
-import unittest
-import urllib.request
 from typing import Any
 
-from managers import PATIENCE, Cluster, until
+from harness import PATIENCE, ClusterTest, until
 
 # The age keys whose bytes are all 1 and all 2.
 IDENTITY = "AGE-SECRET-KEY-1QYQSZQGPQYQSZQGPQYQSZQGPQYQSZQGPQYQSZQGPQYQSZQGPQYQSZ9K4CN"
@@ -24,28 +21,17 @@ for variable in [name for name in os.environ if name.startswith("AWS_")]:
     del os.environ[variable]
 
 
-class BackupTest(unittest.TestCase):
-    cluster: Cluster
+class BackupTest(ClusterTest):
     runners = 0
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=cls.runners)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         (cls.cluster.home / "backup.key").write_text(IDENTITY)
         (cls.cluster.home / "other.key").write_text(OTHER_IDENTITY)
 
     def run_quorate(self, line: str, **env: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [str(self.cluster.program), f"--timeout={PATIENCE}s", *line.split()],
-            cwd=self.cluster.home,
-            env=self.cluster.env | env,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=4 * PATIENCE,
-            check=False,
-        )
+        return self.cluster.attempt(*line.split(), env=env, timeout=4 * PATIENCE)
 
     def quorate(self, line: str, code: int = 0, **env: str) -> str:
         """Runs a command, which must exit with `code`. Returns its standard output after a success, or else its errors."""
@@ -76,10 +62,7 @@ class BackupTest(unittest.TestCase):
         return json.loads(self.quorate(f"cluster snapshot inspect {place} --identity {key} -o json", **env))
 
     def metric(self, name: str, kind: str) -> float:
-        context = ssl.create_default_context(cafile=self.cluster.ca)
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context))
-        with opener.open(f"{self.cluster.endpoints[0]}/metrics") as response:
-            lines = response.read().decode().splitlines()
+        lines = self.cluster.fetch("/metrics").splitlines()
         return next(float(line.split()[1]) for line in lines if line.startswith(f'quorate_backup_{name}{{destination="{kind}"'))
 
     def assert_failure_is_shown(self, kind: str, text: str) -> None:

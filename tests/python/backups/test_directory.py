@@ -3,8 +3,9 @@
 import shutil
 from pathlib import Path
 
-from backup_case import MANAGERS, OTHER_RECIPIENT, RECIPIENT, BackupTest
-from managers import until
+from harness import until
+
+from .backup_case import MANAGERS, OTHER_RECIPIENT, RECIPIENT, BackupTest
 
 
 class Directory(BackupTest):

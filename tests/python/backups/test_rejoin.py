@@ -3,8 +3,9 @@
 import json
 from pathlib import Path
 
-from backup_case import RECIPIENT, BackupTest
-from managers import until
+from harness import until
+
+from .backup_case import RECIPIENT, BackupTest
 
 
 class Rejoin(BackupTest):

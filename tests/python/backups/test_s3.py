@@ -2,9 +2,10 @@
 
 import os
 
-from backup_case import RECIPIENT, BackupTest
-from managers import PATIENCE, until
-from seaweed import CREDENTIALS, RELAY_PORT, SECRET, TLS_PORT, Proxied, Proxy, Relay, Seaweed
+from harness import PATIENCE, until
+from harness.seaweed import CREDENTIALS, RELAY_PORT, SECRET, TLS_PORT, Proxied, Proxy, Relay, Seaweed
+
+from .backup_case import RECIPIENT, BackupTest
 
 # A backup with this checkpoint has two parts.
 CHECKPOINT_BYTES = 12 << 20

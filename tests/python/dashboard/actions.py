@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from harness import DashboardTest, Locator, Page, expect
+from harness.browser import DashboardTest, Locator, Page, expect
 
 
 def row(page: Page, name: str) -> Locator:

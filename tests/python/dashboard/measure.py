@@ -7,9 +7,10 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from harness.browser import GO_TO, VIEW_IS_READY, Browser, Problems, sign_in_link, wait_for_view
-from harness.views import agent_views, cluster_views, container_views
+from harness.browser.driver import GO_TO, VIEW_IS_READY, Browser, Problems, sign_in_link, wait_for_view
 from playwright.sync_api import Page
+
+from .views import agent_views, cluster_views, container_views
 
 COLD_LOADS = 7
 VISITS = 3

@@ -9,14 +9,14 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
-from harness.browser import Browser, Problems, sign_in_link, visit, wait_for_view
-from harness.managers import Cluster, has_docker, until
+from harness import ROOT, Cluster, has_docker, until
+from harness.browser.driver import Browser, Problems, sign_in_link, visit, wait_for_view
 from harness.population import populate
-from harness.views import populated_views
 
 from quorate import Client
 
-ROOT = Path(__file__).resolve().parents[2]
+from .views import populated_views
+
 README_PICTURE = ROOT / "docs/images/dashboard.png"
 HEIGHT = 860
 

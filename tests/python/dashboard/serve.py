@@ -6,7 +6,7 @@ import signal
 import sys
 from contextlib import closing
 
-from harness.managers import Cluster
+from harness import Cluster
 from harness.population import populate
 
 

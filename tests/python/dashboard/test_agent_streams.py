@@ -2,7 +2,8 @@
 
 import re
 
-from harness import DashboardTest, Locator, Page, expect, until
+from harness import until
+from harness.browser import DashboardTest, Locator, Page, expect
 
 # Prints the lines that a test appends to its file, so that the test decides what is printed and when.
 PRINTER = 'echo "replica $QUORATE_REPLICA"; exec tail -n +1 -s 0.1 -f "$0"'

@@ -7,8 +7,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from actions import ActionTest, choose, row
-from harness import Locator, Page, expect, until
+from harness import until
+from harness.browser import Locator, Page, expect
+
+from .actions import ActionTest, choose, row
 
 
 def dry_run(scope: Page | Locator) -> Locator:

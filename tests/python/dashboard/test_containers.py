@@ -6,8 +6,9 @@ import ssl
 import urllib.request
 from typing import Any
 
-from actions import ActionTest, choose, row
-from harness import expect
+from harness.browser import expect
+
+from .actions import ActionTest, choose, row
 
 
 class Containers(ActionTest):

@@ -2,9 +2,10 @@
 
 import re
 
-from actions import ActionTest, choose, row
-from harness import expect, until
-from harness.managers import docker
+from harness import docker, until
+from harness.browser import expect
+
+from .actions import ActionTest, choose, row
 
 
 class Engines(ActionTest):

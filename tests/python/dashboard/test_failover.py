@@ -1,11 +1,11 @@
 """The open page while managers die."""
 
 import re
-from pathlib import Path
 
-from harness import DashboardTest, Page, expect, until, wait_for_view
+from harness import ROOT, until
+from harness.browser import DashboardTest, Page, expect, wait_for_view
 
-ROUTES = Path(__file__).resolve().parents[2] / "dashboard/js/routes.js"
+ROUTES = ROOT / "dashboard/js/routes.js"
 MANAGERS = (1, 2, 3)
 
 LOADED_FILES = "performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)"

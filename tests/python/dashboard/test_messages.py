@@ -4,11 +4,13 @@ import json
 import re
 from typing import Any
 
-from actions import ActionTest, choose, row
-from harness import Locator, Page, expect, until
+from harness import until
+from harness.browser import Locator, Page, expect
 from harness.population import SHOP
 
 from quorate import Outgoing
+
+from .actions import ActionTest, choose, row
 
 LARGE_NUMBER = 9007199254740993
 

@@ -1,9 +1,11 @@
 """Namespaces, the filter by namespace, single sign-on, and the dashboard of a token that is limited to namespaces."""
 
-from actions import ActionTest, choose, row
-from harness import Page, expect, until
-from harness.views import agent_views, cluster_views
-from issuers import Browser, Nanoidp
+from harness import until
+from harness.browser import Page, expect
+from harness.issuers import Browser, Nanoidp
+
+from .actions import ActionTest, choose, row
+from .views import agent_views, cluster_views
 
 # Part of the name of the other namespace, and so of all its objects.
 MARK = "zebra"

@@ -3,9 +3,11 @@
 import os
 import re
 
-from actions import ActionTest
-from harness import expect, until, wait_for_view
-from harness.browser import sign_in_link
+from harness import until
+from harness.browser import expect, wait_for_view
+from harness.browser.driver import sign_in_link
+
+from .actions import ActionTest
 
 RECIPIENT = "age15nsf9y4k28p83wth93tf7hafhvfajp45d2mge80ems45gz0c5gys3me64l"
 

@@ -8,10 +8,12 @@ import socket
 import ssl
 import urllib.request
 
-from actions import ActionTest, choose
-from harness import Locator, Page, expect, until
+from harness import until
+from harness.browser import Locator, Page, expect
 
 from quorate import Client, QuorateError
+
+from .actions import ActionTest, choose
 
 
 def row_with(page: Page, text: str) -> Locator:

@@ -3,8 +3,9 @@
 import json
 import re
 
-from harness import DashboardTest, Page, expect, until, wait_for_view
-from harness.browser import sign_in_call
+from harness import until
+from harness.browser import DashboardTest, Page, expect, wait_for_view
+from harness.browser.driver import sign_in_call
 
 from quorate import Client, QuorateError
 

@@ -5,9 +5,12 @@ import subprocess
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
-from harness import DashboardTest, Page, expect, hostile_site, until, wait_for_view
+from harness import until
+from harness.browser import DashboardTest, Page, expect, wait_for_view
 
 from quorate import Invalid
+
+from . import hostile_site
 
 # It escapes from text, from both kinds of attribute values, and from a text area.
 MARKUP = """"'></textarea><img id=planted src=x onerror=alert(1)><script>alert(2)</script>"""

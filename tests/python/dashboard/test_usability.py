@@ -1,12 +1,13 @@
 """Properties of all views: roles, accessibility, narrow screens, the keyboard, and the command lines of actions."""
 
 import re
-from pathlib import Path
 
-from harness import DashboardTest, Locator, Page, expect, until, wait_for_view
-from harness.views import agent_views, container_views, populated_views
+from harness import ROOT, until
+from harness.browser import DashboardTest, Locator, Page, expect, wait_for_view
 
-ROUTES = Path(__file__).resolve().parents[2] / "dashboard/js/routes.js"
+from .views import agent_views, container_views, populated_views
+
+ROUTES = ROOT / "dashboard/js/routes.js"
 VIEWS = populated_views(with_docker=True)
 
 # Buttons with a text, and the items of menus, also while these are closed.
@@ -94,7 +95,7 @@ class Usability(DashboardTest):
         self.assertGreater(len(patterns), 10)
         for pattern in patterns:
             regex = re.sub(r":\w+", "[^/]+", re.sub(r"/:\w+\?", "(/.+)?", pattern))
-            self.assertTrue(any(re.fullmatch(regex, path) for path in VIEWS), f"add {pattern} to harness/views.py")
+            self.assertTrue(any(re.fullmatch(regex, path) for path in VIEWS), f"add {pattern} to views.py")
 
     def test_a_viewer_is_offered_exactly_its_actions(self) -> None:
         self.check_role("viewer")
@@ -128,7 +129,7 @@ class Usability(DashboardTest):
             with self.subTest(path):
                 self.check_offers(page, path, "admin")
                 if not re.match("/agents/(counter|trainer|chat)/", path):
-                    self.assertLessEqual(links(page, ".tabs a"), set(VIEWS), "add the tab to harness/views.py")
+                    self.assertLessEqual(links(page, ".tabs a"), set(VIEWS), "add the tab to views.py")
             self.check_appearance(page, path)
             # All tabs of an object have the same actions in their header.
             is_tab = path.count("/") == 3

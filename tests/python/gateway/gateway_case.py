@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-import unittest
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -15,12 +14,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness.managers import PATIENCE, Cluster, until
+from harness import PATIENCE, ROOT, TOOLS, Cluster, ClusterTest, until
 
 from quorate import QuorateError
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 MANAGERS = (1, 2, 3)
 
 
@@ -43,7 +41,7 @@ class Reply:
 def deploy_example(cluster: Cluster, name: str, *flags: str) -> str:
     """Deploys a project of `examples`, with the caller's home directory for the caches of uv. Returns what the command prints."""
     line = [cluster.program, "--dir", cluster.directory, f"--timeout={PATIENCE}s", "deploy", ROOT / "examples" / name, *flags]
-    env = os.environ | {"PATH": f"{ROOT / 'target/uv/bin'}:{os.environ['PATH']}"}
+    env = os.environ | {"PATH": f"{TOOLS / 'uv/bin'}:{os.environ['PATH']}"}
     done = subprocess.run(line, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -62,16 +60,14 @@ def gateway_urls(cluster: Cluster) -> list[str]:
     return until("every manager has a gateway", listed)
 
 
-class GatewayTest(unittest.TestCase):
+class GatewayTest(ClusterTest):
     """The tests of one class share a cluster, and a token that may call every agent."""
 
-    maxDiff = None
-    cluster: Cluster
+    runners = 2
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=2)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         cls.urls = gateway_urls(cls.cluster)
         cls.token = cls.caller("everyone", "*", "--rate", "100000")
 
@@ -99,7 +95,7 @@ class GatewayTest(unittest.TestCase):
     @classmethod
     def python(cls, environment: str) -> str:
         """The interpreter that has the packages of `target/mcp1` or `target/mcp2`."""
-        python = ROOT / "target" / environment / "bin/python"
+        python = TOOLS / environment / "bin/python"
         assert python.exists(), f"{python} is missing: run `make tools`"
         return str(python)
 

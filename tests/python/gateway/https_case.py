@@ -6,16 +6,16 @@ import socket
 import ssl
 import subprocess
 import sys
-import unittest
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-from gateway_case import HERE, MANAGERS, Reply
-from harness.managers import PATIENCE, SPARE_PORTS, Cluster, until
+from harness import FIRST_PORT, PATIENCE, SPARE_PORTS, ClusterTest, until
 
 from quorate import QuorateError
+
+from .gateway_case import HERE, MANAGERS, Reply
 
 DOMAIN = "agents.test"
 
@@ -23,22 +23,18 @@ DOMAIN = "agents.test"
 ADDRESSES = {manager: f"127.0.0.{10 + manager}" for manager in MANAGERS}
 
 
-class HttpsTest(unittest.TestCase):
+class HttpsTest(ClusterTest):
     """The managers' own files have only the gateway's addresses, or nothing about it if `own_addresses` is false."""
 
-    maxDiff = None
     own_addresses = True
-    cluster: Cluster
     # The CA that clients trust.
     root: Path
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=1)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         cls.root = cls.cluster.ca
-        first = int(cls.cluster.endpoints[0].rpartition(":")[2])
-        cls.port, cls.http_port, cls.spare_port = (first + offset for offset in SPARE_PORTS[:3])
+        cls.port, cls.http_port, cls.spare_port = (FIRST_PORT + offset for offset in SPARE_PORTS[:3])
         for manager, address in ADDRESSES.items():
             own = f'[gateway]\nlisten = "{address}:{cls.port}"\nhttp_listen = "{address}:{cls.http_port}"\n'
             file = cls.cluster.directory / f"manager-{manager}/manager.toml"
@@ -67,30 +63,18 @@ class HttpsTest(unittest.TestCase):
 
     def attempt(self, *args: str, manager: int | None = None) -> subprocess.CompletedProcess[str]:
         """Runs the command line, which may fail."""
-        env = self.cluster.env
-        if manager:
-            env = self.cluster.env_with(self.cluster.token("admin")) | {"QUORATE_ENDPOINT": self.cluster.endpoints[manager - 1]}
-        line = [self.cluster.program, f"--timeout={PATIENCE}s", *args]
-        return subprocess.run(line, cwd=self.cluster.home, env=env, capture_output=True, text=True, check=False)
+        if not manager:
+            return self.cluster.attempt(*args)
+        env = {"QUORATE_ENDPOINT": self.cluster.endpoints[manager - 1]}
+        return self.cluster.attempt(*args, token=self.cluster.token("admin"), env=env)
 
     def checks(self, name: str) -> list[dict[str, Any]]:
         health = json.loads(self.attempt("cluster", "health", "-o", "json").stdout)
         return [check for check in health["checks"] if check["name"] == name]
 
     def metric(self, series: str, manager: int = 1) -> float:
-        token = f"Authorization: Bearer {self.cluster.token('viewer')}"
-        line = [
-            "curl",
-            "-sSf",
-            "--noproxy",
-            "*",
-            "--cacert",
-            self.cluster.ca,
-            "-H",
-            token,
-            f"{self.cluster.endpoints[manager - 1]}/metrics",
-        ]
-        found = re.search(rf"(?m)^{re.escape(series)} (.*)$", subprocess.check_output(line, text=True))
+        metrics = self.cluster.fetch("/metrics", self.cluster.token("viewer"), manager)
+        found = re.search(rf"(?m)^{re.escape(series)} (.*)$", metrics)
         return float(found[1]) if found else 0
 
     def handshake(self, host: str, manager: int = 1, port: int | None = None) -> ssl.SSLSocket:

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Callable
 from pathlib import PurePath
 
-from gateway_case import HERE, GatewayTest
+from .gateway_case import HERE, GatewayTest
 
 # Several notes show that every answer waits, and not only the first on a connection.
 NOTES = ("one", "two", "three")

@@ -5,9 +5,10 @@ import re
 import time
 from uuid import uuid4
 
-from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
 from harness import until
-from sync_case import assert_sdk_answers_follow_saves, deploy_notes
+
+from .gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
+from .sync_case import assert_sdk_answers_follow_saves, deploy_notes
 
 
 class A2a(GatewayTest):

@@ -8,10 +8,11 @@ from socket import create_connection
 from urllib.parse import urlsplit
 from urllib.request import HTTPBasicAuthHandler, HTTPPasswordMgrWithDefaultRealm, ProxyHandler, build_opener
 
-from gateway_case import GatewayTest
 from harness import until
 
 from quorate import Invalid
+
+from .gateway_case import GatewayTest
 
 
 class Access(GatewayTest):

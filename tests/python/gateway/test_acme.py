@@ -8,12 +8,13 @@ from contextlib import closing
 from http.client import HTTPConnection
 from typing import Any
 
-from gateway_case import HERE, MANAGERS
-from harness.managers import PATIENCE, until
-from https_case import ADDRESSES, DOMAIN, HttpsTest
-from pebble import Pebble, Relay
+from harness import PATIENCE, until
+from harness.pebble import Pebble, Relay
 
 from quorate import QuorateError
+
+from .gateway_case import HERE, MANAGERS
+from .https_case import ADDRESSES, DOMAIN, HttpsTest
 
 # No manager listens here.
 ELSEWHERE = "127.0.0.14"

@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from queue import Empty, Queue
 
-from gateway_case import deploy_example, gateway_urls
-from harness import DashboardTest, expect, until
-from harness.managers import PATIENCE
+from harness import PATIENCE, until
+from harness.browser import DashboardTest, expect
+
+from .gateway_case import deploy_example, gateway_urls
 
 FINISH, BREAK = object(), object()
 

@@ -1,7 +1,8 @@
 """The website example in Chromium, and what the dashboard shows of it."""
 
-from gateway_case import deploy_example, gateway_urls
-from harness import DashboardTest, expect
+from harness.browser import DashboardTest, expect
+
+from .gateway_case import deploy_example, gateway_urls
 
 
 class Browser(DashboardTest):

@@ -11,9 +11,10 @@ from contextlib import closing, contextmanager
 from http.client import HTTPSConnection
 from urllib.parse import urlencode, urlsplit
 
-from gateway_case import MANAGERS, GatewayTest
 from harness import until
-from sync_case import assert_answers_follow_saves, deploy_notes
+
+from .gateway_case import MANAGERS, GatewayTest
+from .sync_case import assert_answers_follow_saves, deploy_notes
 
 
 class Http(GatewayTest):

@@ -11,11 +11,12 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from gateway_case import HERE, MANAGERS
-from harness import chromium
-from harness.managers import PATIENCE, until
-from https_case import ADDRESSES, DOMAIN, HttpsTest
+from harness import PATIENCE, until
+from harness.browser import chromium
 from playwright.sync_api import sync_playwright
+
+from .gateway_case import HERE, MANAGERS
+from .https_case import ADDRESSES, DOMAIN, HttpsTest
 
 WEB = f"web.{DOMAIN}"
 

@@ -1,8 +1,9 @@
 """The assistant example in Chromium, with users who sign in at nanoidp."""
 
-from gateway_case import deploy_example, gateway_urls
-from harness import DashboardTest, expect
-from issuers import Nanoidp
+from harness.browser import DashboardTest, expect
+from harness.issuers import Nanoidp
+
+from .gateway_case import deploy_example, gateway_urls
 
 STATUS_OF = """async ([key, method, isSignedIn]) => {
     const headers = isSignedIn ? { Authorization: `Bearer ${sessionStorage.chatToken}` } : {};

@@ -4,9 +4,10 @@ import json
 import subprocess
 import time
 
-from gateway_case import HERE, MANAGERS, GatewayTest, gateway_urls
 from harness import PATIENCE, until
-from issuers import Browser, Nanoidp, encode_part
+from harness.issuers import Browser, Nanoidp, encode_part
+
+from .gateway_case import HERE, MANAGERS, GatewayTest, gateway_urls
 
 WELL_KNOWN = "/.well-known/oauth-protected-resource"
 

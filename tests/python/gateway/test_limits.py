@@ -6,8 +6,9 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPException
 from threading import Event
 
-from gateway_case import GatewayTest
 from harness import until
+
+from .gateway_case import GatewayTest
 
 
 def is_closed(connection):

@@ -5,9 +5,10 @@ import re
 import subprocess
 import time
 
-from gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
 from harness import until
-from sync_case import assert_sdk_answers_follow_saves, deploy_notes
+
+from .gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
+from .sync_case import assert_sdk_answers_follow_saves, deploy_notes
 
 STATELESS, WITH_SESSIONS = "2026-07-28", "2025-11-25"
 ACCEPT = {"Accept": "application/json, text/event-stream"}

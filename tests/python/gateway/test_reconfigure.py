@@ -5,8 +5,9 @@ import socket
 import subprocess
 from typing import Any
 
-from harness.managers import until
-from https_case import ADDRESSES, DOMAIN, HttpsTest
+from harness import until
+
+from .https_case import ADDRESSES, DOMAIN, HttpsTest
 
 
 class Settings(HttpsTest):

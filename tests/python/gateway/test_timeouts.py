@@ -2,7 +2,7 @@
 
 import sys
 
-from gateway_case import MANAGERS, GatewayTest, Reply
+from .gateway_case import MANAGERS, GatewayTest, Reply
 
 # Answers the bridge's first ping, and nothing else.
 SILENT_SERVER = """

@@ -2,16 +2,15 @@
 
 import hmac
 import json
-import ssl
 import subprocess
 import time
 from base64 import b64encode
-from urllib.request import Request, urlopen
 
-from gateway_case import HERE, MANAGERS, ROOT, GatewayTest, deploy_example, gateway_urls
-from harness import until
+from harness import TOOLS, until
 
 from quorate import QuorateError
+
+from .gateway_case import HERE, MANAGERS, GatewayTest, deploy_example, gateway_urls
 
 KEY = "whsec_c2VjcmV0"
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -21,7 +20,7 @@ def signed_by_sdks(*requests):
     """The headers for each `(scheme, url, body)`, from the senders' own packages."""
     packages = [f"--with={one}" for one in ("slack-sdk==3.53.0", "svix==2.9.1", "twilio==9.14.1")]
     given = json.dumps([(scheme, KEY, url, body) for scheme, url, body in requests])
-    line = [ROOT / "target/uv/bin/uv", "run", "--quiet", "--no-project", *packages, HERE / "clients/signatures.py", given]
+    line = [TOOLS / "uv/bin/uv", "run", "--quiet", "--no-project", *packages, HERE / "clients/signatures.py", given]
     return json.loads(subprocess.run(line, stdout=subprocess.PIPE, check=True).stdout)
 
 
@@ -187,8 +186,5 @@ class Webhooks(GatewayTest):
         )
         self.assertRegex(self.cluster.cli("gateway", "ls"), r"(?s)ERRORS +REFUSED .* counted +webhook +none +3 +0 +3 ")
         self.assertRegex(self.cluster.cli("gateway", "status"), r"signatures refused in the last 15 minutes: [1-9]")
-        asked = Request(
-            f"{self.cluster.endpoints[0]}/metrics", headers={"Authorization": f"Bearer {self.cluster.token('admin')}"}
-        )
-        with urlopen(asked, context=ssl.create_default_context(cafile=self.cluster.ca)) as metrics:
-            self.assertRegex(metrics.read().decode(), r'quorate_gateway_refused_signatures_total\{reason="wrong"\} [1-9]')
+        metrics = self.cluster.fetch("/metrics", self.cluster.token("admin"))
+        self.assertRegex(metrics, r'quorate_gateway_refused_signatures_total\{reason="wrong"\} [1-9]')

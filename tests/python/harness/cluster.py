@@ -4,52 +4,30 @@ import os
 import secrets
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tarfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import cluster as dev
-from cluster import until
 
 from quorate import NotFound
 
-PATIENCE = dev.PATIENCE = int(os.environ.get("QUORATE_PATIENCE", "120"))
+from .host import FIRST_PORT, PATIENCE, capture, docker, has_exited, until
 
 # The ports after the third manager's are free for other listeners.
 SPARE_PORTS = range(25, 30)
-
-
-def docker(*args: str) -> str:
-    """Runs the `docker` command, and returns its output."""
-    done = subprocess.run(["docker", *args], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"docker {' '.join(args)}: {done.stderr}"
-    return done.stdout.strip()
-
-
-def has_docker() -> bool:
-    """Whether there is a Docker Engine, and BusyBox to make an image from."""
-    try:
-        docker("version")
-    except (AssertionError, FileNotFoundError):
-        return False
-    return shutil.which("busybox") is not None
-
-
-def has_exited(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return True
 
 
 class Cluster(dev.Cluster):
     """Three managers and some runners. With `with_docker`, it adopts the containers that have `label`."""
 
     def __init__(self, runners: int = 3, with_docker: bool = False) -> None:
-        self.image = f"quorate-dashboard-{secrets.token_hex(3)}"
+        self.image = f"quorate-test-{secrets.token_hex(3)}"
         self.label = f"cluster={self.image}"
         self.with_docker = with_docker
         self.runners = [f"runner-{number}" for number in range(1, runners + 1)]
@@ -60,8 +38,7 @@ class Cluster(dev.Cluster):
         adoption = ["--adopt", self.label] if with_docker else ["--no-adopt"]
         super().__init__("--runners", str(runners), "--no-restart", "--die-with", str(os.getpid()), *adoption)
         self.ca = self.directory / "ca.pem"
-        first_port = int(self.endpoints[0].rpartition(":")[2])
-        self._spare_ports = (first_port + offset for offset in SPARE_PORTS)
+        self._spare_ports = (FIRST_PORT + offset for offset in SPARE_PORTS)
         try:
             self._prepare_engine()
             for runner in self.runners:
@@ -107,13 +84,28 @@ class Cluster(dev.Cluster):
             return self.env
         return self.env | {"QUORATE_ENDPOINT": ",".join(self.endpoints), "QUORATE_CA": str(self.ca), "QUORATE_TOKEN": token}
 
+    def run(
+        self, *args: object, token: str | None = None, env: dict[str, str] | None = None, timeout: float | None = None
+    ) -> subprocess.CompletedProcess[str]:
+        """Runs the command line with exactly these arguments. It may fail. `env` adds to the environment."""
+        return capture([self.program, *args], self.home, self.env_with(token) | (env or {}), timeout)
+
+    def attempt(self, *args: object, **options: Any) -> subprocess.CompletedProcess[str]:
+        """Like `run`, with a `--timeout` that is long enough for a busy machine."""
+        return self.run(f"--timeout={PATIENCE}s", *args, **options)
+
     def cli(self, *args: str, token: str | None = None) -> str:
         """Runs the command line, which must succeed, and returns its standard output."""
-        env = self.env_with(token)
-        line = [str(self.program), f"--timeout={PATIENCE}s", *args]
-        done = subprocess.run(line, cwd=self.home, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+        done = self.attempt(*args, token=token)
         assert done.returncode == 0, f"quorate {' '.join(args)} exited with {done.returncode}: {done.stderr}"
         return done.stdout
+
+    def fetch(self, path: str, token: str | None = None, manager: int = 1) -> str:
+        """Returns the body of a path such as `/metrics` at one manager. An error status raises `HTTPError`."""
+        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=ssl.create_default_context(cafile=self.ca)))
+        request = Request(self.endpoints[manager - 1] + path, headers={"Authorization": f"Bearer {token}"} if token else {})
+        with opener.open(request, timeout=PATIENCE) as response:
+            return response.read().decode()
 
     def create_token(self, name: str, role: str, expires: str | None = None) -> str:
         """Creates an API token. `expires` is a duration such as `5s`."""

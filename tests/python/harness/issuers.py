@@ -20,9 +20,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from cluster import until
+from .host import TOOLS, until
 
-TARGET = Path(__file__).resolve().parents[2] / "target"
 CLIENT_ID = "quorate"
 PASSWORD = "correct-horse"
 # Each user's groups. The email address is NAME@example.org.
@@ -141,7 +140,7 @@ class Nanoidp(Issuer):
         users = {name: {"password": PASSWORD, "email": f"{name}@example.org", "groups": groups} for name, groups in USERS.items()}
         (self.home / "settings.yaml").write_text(json.dumps(settings))
         (self.home / "users.yaml").write_text(json.dumps({"users": users}))
-        self._line = [TARGET / "nanoidp/bin/python", "-m", "nanoidp", "--config", self.home, "--strict-config"]
+        self._line = [TOOLS / "nanoidp/bin/python", "-m", "nanoidp", "--config", self.home, "--strict-config"]
         self.start()
 
     def authorize(self, url: str, user: str) -> str:
@@ -171,7 +170,7 @@ class Nanoidp(Issuer):
         """Like `jwt`, for many pairs of a header and claims."""
         usual = {"alg": "RS256", "kid": (self.home / "keys/kid.txt").read_text().strip()}
         wanted = json.dumps([(usual | header, self.claims(**claims)) for header, claims in changes])
-        line = [TARGET / "nanoidp/bin/python", "-c", SIGN, self.home / "keys/rsa_private.pem"]
+        line = [TOOLS / "nanoidp/bin/python", "-c", SIGN, self.home / "keys/rsa_private.pem"]
         return json.loads(subprocess.run(line, input=wanted, stdout=subprocess.PIPE, text=True, check=True).stdout)
 
     def rotate_key(self) -> None:
@@ -196,7 +195,7 @@ class Glewlwyd(Issuer):
             "pkey -in signing.pem -pubout -out signing.pub",
         ]:
             subprocess.run(["openssl", *line.split()], cwd=self.home, check=True, capture_output=True)
-        package = TARGET / "glewlwyd/usr"
+        package = TOOLS / "glewlwyd/usr"
         with closing(sqlite3.connect(self.home / "database")) as database:
             database.executescript((package / "share/dbconfig-common/data/glewlwyd/install/sqlite3").read_text())
         modules = {"user": "user", "client": "client", "user_auth_scheme": "scheme", "plugin": "plugin"}

@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from managers import Cluster
+from .cluster import Cluster
 
 # Without these mounts, a killed runner would leave its files and control groups on the host.
 MOUNTS = "mount -t tmpfs tmpfs /dev/shm && mount -t tmpfs -o ro tmpfs /sys/fs/cgroup"

@@ -12,9 +12,7 @@ from http.client import HTTPConnection, HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from harness.managers import PATIENCE, until
-
-TOOLS = Path(__file__).resolve().parents[2] / "target"
+from .host import PATIENCE, TOOLS, until
 
 ACME, MANAGEMENT, DNS, DNS_MANAGEMENT = (f"127.0.0.{last}" for last in range(21, 25))
 

@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from .managers import Cluster, docker, until
+from .cluster import Cluster
+from .host import docker, until
 
 SHOP = Path(__file__).with_name("shop.py")
 

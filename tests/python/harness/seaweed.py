@@ -17,7 +17,7 @@ from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from managers import until
+from .host import TOOLS, until
 
 KEY, SECRET = "backup-key", "backup/secret+1"
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
@@ -45,7 +45,7 @@ class Seaweed:
             "-master.telemetry=false -master.volumeSizeLimitMB=256 -volume.max=32 -master.peers=none "
             f"-filer.localSocket={self.home}/filer.sock -s3.localSocket={self.home}/s3.sock"
         ).split() + [f"-{name}={FIRST_PORT + offset}" for offset, name in enumerate([*ports, "s3.port.https"])]
-        weed = Path(__file__).resolve().parents[2] / "target/seaweedfs/bin/weed"
+        weed = TOOLS / "seaweedfs/bin/weed"
         with open(self.home / "log", "wb") as log:
             self._process = subprocess.Popen([weed, "-logtostderr", *line], cwd=self.home, stdout=log, stderr=log)
         try:

@@ -2,8 +2,9 @@
 
 import time
 
-from health_case import HealthTest
-from managers import until
+from harness import until
+
+from .health_case import HealthTest
 
 IDLE = "exec sleep 1000"
 EVERY_TWO_SECONDS = {"cron": "*/2 * * * * *"}
@@ -47,7 +48,7 @@ class Agents(HealthTest):
         until("its team sees it", lambda: ("replicas_missing", "red-merger") in self.problems(tokens["red"]))
         self.assertEqual(self.problems(tokens["blue"]), set())
         for token in (None, tokens["blue"], "expired"):
-            metrics = self.get("/metrics", token)
+            metrics = self.cluster.fetch("/metrics", token)
             self.assertNotIn("merger", metrics)
             self.assertNotIn(self.agent("red-merger")["id"], metrics)
             self.assertRegex(metrics, r'quorate_service_ready_replicas\{agent="hidden-[0-9a-f]{12}"\} 0')

@@ -6,9 +6,10 @@ import shutil
 import subprocess
 import time
 
-from health_case import HealthTest
-from machine import Machine
-from managers import until
+from harness import until
+from harness.machine import Machine
+
+from .health_case import HealthTest
 
 IDLE = "exec sleep 1000"
 

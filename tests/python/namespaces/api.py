@@ -7,12 +7,11 @@ import json
 import ssl
 import tarfile
 import time
-import unittest
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from managers import PATIENCE, Cluster, until
+from harness import PATIENCE, Cluster, ClusterTest, until
 
 # The fields of an agent that no container can take.
 UNPLACED = {"command": "/bin/sleep", "args": ["600"], "constraints": "zone=nowhere"}
@@ -125,16 +124,12 @@ def archive(text: str) -> bytes:
     return packed.getvalue()
 
 
-class ClusterTest(unittest.TestCase):
-    """The tests of a class share one cluster."""
-
-    RUNNERS = 1
-    maxDiff = None
+class NamespaceTest(ClusterTest):
+    """The tests of a class share one cluster, and a client with the admin's token."""
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=cls.RUNNERS)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         cls.admin = Api(cls.cluster, (cls.cluster.directory / "admin.token").read_text().strip())
 
     def assert_problem(self, response: Response, status: int, code: str, *words: str) -> None:

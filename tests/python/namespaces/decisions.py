@@ -6,8 +6,8 @@ A new operation, or a new query parameter of an operation for scoped tokens, fai
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from api import UNPLACED, digest
-from population import BUNDLE_BYTES, OWN, Objects
+from .api import UNPLACED, digest
+from .population import BUNDLE_BYTES, OWN, Objects
 
 # Anybody may call these, so their responses must name no object.
 PUBLIC = """

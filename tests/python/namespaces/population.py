@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from api import UNPLACED, Api, archive, digest
-from managers import until
+from harness import until
+
+from .api import UNPLACED, Api, archive, digest
 
 OWN = "shop"
 # Another namespace, a prefix without a namespace, and a prefix that nothing has.

@@ -2,12 +2,10 @@
 
 import os
 import subprocess
-from pathlib import Path
 
-from api import Api
-from managers import PATIENCE
+from harness import TOOLS
 
-ROOT = Path(__file__).resolve().parents[2]
+from .api import Api
 
 
 class Team:
@@ -18,10 +16,9 @@ class Team:
 
     def run(self, *args: object) -> subprocess.CompletedProcess[str]:
         """Runs a command with the caller's home directory, for the caches of uv."""
-        env = self.cluster.env_with(self.api.token) | {"HOME": os.environ["HOME"], "QUORATE_NAMESPACE": self.name}
-        env["PATH"] = f"{ROOT / 'target/uv/bin'}:{env['PATH']}"
-        line = [str(word) for word in (self.cluster.program, f"--timeout={PATIENCE}s", *args)]
-        return subprocess.run(line, cwd=self.cluster.home, env=env, input="", capture_output=True, text=True, check=False)
+        env = {"HOME": os.environ["HOME"], "QUORATE_NAMESPACE": self.name}
+        env["PATH"] = f"{TOOLS / 'uv/bin'}:{self.cluster.env['PATH']}"
+        return self.cluster.attempt(*args, token=self.api.token, env=env)
 
     def ok(self, *args: object) -> str:
         """Runs a command that must succeed, and returns its standard output."""

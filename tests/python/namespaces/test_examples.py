@@ -6,9 +6,10 @@ from collections.abc import Callable
 from http.cookiejar import CookieJar
 from typing import Any
 
-from api import ClusterTest
-from managers import PATIENCE, until
-from team import ROOT, Team
+from harness import PATIENCE, ROOT, until
+
+from .api import NamespaceTest
+from .team import Team
 
 
 def call(team: Team, agent: str, path: str = "", body: object = None, **headers: str) -> str:
@@ -24,8 +25,8 @@ def call(team: Team, agent: str, path: str = "", body: object = None, **headers:
         return response.read().decode()
 
 
-class Examples(ClusterTest):
-    RUNNERS = 2
+class Examples(NamespaceTest):
+    runners = 2
 
     @classmethod
     def setUpClass(cls) -> None:

@@ -1,20 +1,16 @@
 """What an admin and a team see of withdrawn grants and of caller tokens, through the command line."""
 
 import json
-import subprocess
 
-from api import UNPLACED, ClusterTest
-from managers import PATIENCE
+from .api import UNPLACED, NamespaceTest
 
 
-class Grants(ClusterTest):
-    RUNNERS = 0
+class Grants(NamespaceTest):
+    runners = 0
 
     def quorate(self, line: str, token: str | None = None, code: int = 0) -> str:
         """Returns the standard output, followed by the errors."""
-        words = [str(self.cluster.program), f"--timeout={PATIENCE}s", *line.split()]
-        env = self.cluster.env_with(token)
-        done = subprocess.run(words, cwd=self.cluster.home, env=env, input="", capture_output=True, text=True, check=False)
+        done = self.cluster.attempt(*line.split(), token=token)
         self.assertEqual(done.returncode, code, f"{line}: {done.stdout}{done.stderr}")
         return done.stdout + done.stderr
 

@@ -3,9 +3,10 @@
 import re
 import shlex
 
-from api import UNPLACED, ClusterTest
-from managers import until
-from team import Team
+from harness import until
+
+from .api import UNPLACED, NamespaceTest
+from .team import Team
 
 UNAUTHORIZED = 7
 
@@ -17,7 +18,7 @@ OPEN = (
 )
 
 
-class Hints(ClusterTest):
+class Hints(NamespaceTest):
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()

@@ -6,10 +6,11 @@ from contextlib import closing
 from dataclasses import astuple, replace
 from typing import Any
 
-from api import UNPLACED, Api, ClusterTest, Response
-from decisions import NEUTRAL, PUBLIC, REFUSED, Call, calls, streams
-from managers import SPARE_PORTS, until
-from population import FOREIGN, NOTHING, OUTSIDE, OWN, Objects, entangle, lasting, populate, values
+from harness import SPARE_PORTS, until
+
+from .api import UNPLACED, Api, NamespaceTest, Response
+from .decisions import NEUTRAL, PUBLIC, REFUSED, Call, calls, streams
+from .population import FOREIGN, NOTHING, OUTSIDE, OWN, Objects, entangle, lasting, populate, values
 
 # The fields that differ between two equal requests.
 VOLATILE = {"revision", "seconds", "id", "number"}
@@ -46,8 +47,8 @@ def essence(response: Response, call: Call, objects: Objects) -> str:
     return f"{response.status} {sorted(response.headers)} {without_echo(text, call, objects)}"
 
 
-class Isolation(ClusterTest):
-    RUNNERS = 2
+class Isolation(NamespaceTest):
+    runners = 2
 
     def test_a_scoped_token_learns_and_changes_nothing_outside_its_namespace(self) -> None:
         self.violations: dict[str, str] = {}

@@ -3,12 +3,13 @@
 import subprocess
 from typing import Any
 
-from api import UNPLACED, Api, ClusterTest, Response, archive, digest
-from managers import until
-from population import RUNNING, script
+from harness import until
+
+from .api import UNPLACED, Api, NamespaceTest, Response, archive, digest
+from .population import RUNNING, script
 
 
-class Limits(ClusterTest):
+class Limits(NamespaceTest):
     def team(self, name: str, **quota: int) -> Api:
         """Creates a namespace, and returns an operator of it."""
         self.admin.call("PUT", f"namespaces/{name}", {"quota": quota})
@@ -134,12 +135,8 @@ class Limits(ClusterTest):
         team.call("PUT", "secrets/ci-key", b"ci-password")
 
         def run(name: str, secret: str) -> subprocess.CompletedProcess[str]:
-            line = [self.cluster.program, "agent", "run", "--name", name, "--secret", f"{secret}=KEY"]
-            line += ["--", "/bin/sh", "-c", 'echo "$KEY"']
-            env, nothing = self.cluster.env_with(team.token), subprocess.DEVNULL
-            return subprocess.run(
-                line, cwd=self.cluster.home, env=env, stdin=nothing, capture_output=True, text=True, check=False
-            )
+            line = ["agent", "run", "--name", name, "--secret", f"{secret}=KEY", "--", "/bin/sh", "-c", 'echo "$KEY"']
+            return self.cluster.run(*line, token=team.token)
 
         refused = run("ci-foreign", "bank-key")
         self.assertNotEqual(refused.returncode, 0)

@@ -2,11 +2,12 @@
 
 import json
 
-from api import ClusterTest
-from managers import until
-from team import Team
+from harness import until
 
 from quorate import Client
+
+from .api import NamespaceTest
+from .team import Team
 
 PROJECT = """
 [[agents]]
@@ -84,7 +85,7 @@ socketserver.ThreadingUnixStreamServer(os.environ["QUORATE_LISTEN_SOCKET"], Hand
 """
 
 
-class Names(ClusterTest):
+class Names(NamespaceTest):
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()

@@ -1,18 +1,18 @@
 """What a team with a quota sees on the command line. Each test has a namespace of its own."""
 
 import json
-import subprocess
 from pathlib import Path
 
-from api import UNPLACED, Api, ClusterTest
-from managers import PATIENCE, until
-from population import RUNNING
+from harness import PATIENCE, until
+
+from .api import UNPLACED, Api, NamespaceTest
+from .population import RUNNING
 
 MIB = 1 << 20
 CONFLICT = 4
 
 
-class Quotas(ClusterTest):
+class Quotas(NamespaceTest):
     def team(self, name: str, **quota: int) -> Api:
         """Creates a namespace, in which `cli` then runs, and returns an operator of it."""
         self.admin.call("PUT", f"namespaces/{name}", {"quota": quota})
@@ -21,11 +21,7 @@ class Quotas(ClusterTest):
 
     def cli(self, *args: object, code: int = 0) -> str:
         """Runs a command as the team, and returns its standard error."""
-        line = [self.cluster.program, "--namespace", self.namespace, *map(str, args)]
-        env, nothing = self.cluster.env_with(self.operator.token), subprocess.DEVNULL
-        done = subprocess.run(
-            line, cwd=self.cluster.home, env=env, stdin=nothing, capture_output=True, text=True, timeout=PATIENCE, check=False
-        )
+        done = self.cluster.run("--namespace", self.namespace, *args, token=self.operator.token, timeout=PATIENCE)
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr
 

@@ -2,15 +2,16 @@
 
 from contextlib import suppress
 
-from api import UNPLACED, Api, ClusterTest, archive, digest
-from managers import until
+from harness import until
+
+from .api import UNPLACED, Api, NamespaceTest, archive, digest
 
 MANAGERS = (1, 2, 3)
 BUNDLE = archive("code")
 
 
-class Restart(ClusterTest):
-    RUNNERS = 0
+class Restart(NamespaceTest):
+    runners = 0
 
     def test_namespaces_work_at_every_manager_after_a_restart_from_a_snapshot(self) -> None:
         admin = self.admin

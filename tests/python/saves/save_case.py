@@ -4,13 +4,12 @@ import itertools
 import shutil
 import subprocess
 import sys
-import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-from machine import Machine
-from managers import Cluster, until
+from harness import ClusterTest, until
+from harness.machine import Machine
 
 T = TypeVar("T")
 
@@ -18,16 +17,15 @@ HERE = Path(__file__).resolve().parent
 NUMBERS = itertools.count(1)
 
 
-class SaveTest(unittest.TestCase):
-    cluster: Cluster
+class SaveTest(ClusterTest):
+    runners = 0
     machine: Machine
     separation = "users"
     has_watches = True
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=0)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         # Agents run as other users.
         cls.cluster.home.chmod(0o755)
 

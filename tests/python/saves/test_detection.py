@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from save_case import HERE, SaveTest
+from .save_case import HERE, SaveTest
 
 READS_ALL = "each save reads all files"
 POLLED = "polled"

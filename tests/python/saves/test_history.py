@@ -4,32 +4,20 @@ import json
 import os
 import subprocess
 import tarfile
-import unittest
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from managers import Cluster, until
+from harness import ClusterTest, until
 
 from quorate import NotFound, QuorateError
 
 
-class History(unittest.TestCase):
-    cluster: Cluster
-
-    @classmethod
-    def setUpClass(cls) -> None:
-        cls.cluster = Cluster(runners=1)
-        cls.addClassCleanup(cls.cluster.close)
-        cls.client = cls.cluster.client
-
+class History(ClusterTest):
     def run_in(self, agent: str, script: str) -> str:
         return self.cluster.cli("agent", "exec", agent, "--", "sh", "-c", script)
 
     def fails(self, *args: str, token: str | None = None) -> str:
-        line = [str(self.cluster.program), "agent", *args]
-        done = subprocess.run(
-            line, env=self.cluster.env_with(token), cwd=self.cluster.home, capture_output=True, text=True, check=False
-        )
+        done = self.cluster.run("agent", *args, token=token)
         self.assertNotEqual(done.returncode, 0, done.stdout)
         return done.stderr
 

@@ -11,8 +11,9 @@ import subprocess
 import time
 from pathlib import Path
 
-from managers import PATIENCE
-from save_case import HERE, SaveTest
+from harness import PATIENCE, TOOLS
+
+from .save_case import HERE, SaveTest
 
 KILLS = 3
 
@@ -93,7 +94,7 @@ class Postgres(ProgramTest):
 
 
 class Lmdb(ProgramTest):
-    python = HERE.parents[1] / "target/lmdb/bin/python"
+    python = TOOLS / "lmdb/bin/python"
     separation = "none"
     user = None
 

@@ -8,22 +8,11 @@ import socketserver
 import subprocess
 import tempfile
 import threading
-import time
 import unittest
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-PROGRAM = os.environ["QUORATE_PROGRAM"]
-FIRST_PORT = int(os.environ.get("QUORATE_PORT", "7400"))
-PATIENCE = 120
-
-
-def until(what, look):
-    deadline = time.monotonic() + PATIENCE
-    while not (found := look()):
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.1)
-    return found
+from harness import FIRST_PORT, PROGRAM, clean_env, has_exited, until
 
 
 class Machine:
@@ -33,8 +22,7 @@ class Machine:
         self.name, self.port, self.dir = name, port, root / name
         self.dir.mkdir()
         self.dir.chmod(0o755)
-        self.env = {key: value for key, value in os.environ.items() if not key.startswith(("QUORATE_", "XDG_"))}
-        self.env["HOME"] = str(self.dir / "home")
+        self.env = clean_env(self.dir / "home")
         self.process = None
         self.wrapper = []
         self.docker = ["--no-docker"]
@@ -105,18 +93,11 @@ class Machine:
                     os.kill(int(pid), signal.SIGKILL)
                 except ProcessLookupError:
                     continue
-            until("the services have exited", lambda: not any(map(is_alive, pids)))
+            until("the services have exited", lambda: all(map(has_exited, pids)))
             self.process = None
 
     def files(self):
         return {path.relative_to(self.dir).as_posix() for path in self.dir.rglob("*") if path.is_file()}
-
-
-def is_alive(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 class EmptyEngine(BaseHTTPRequestHandler):

@@ -2,7 +2,7 @@
 
 import subprocess
 
-from machines import Machine, MachinesTest
+from .machines import Machine, MachinesTest
 
 # The router's addresses on the machines' network, and outside.
 ROUTER, ROUTER_V6, PUBLIC = "192.0.2.1", "2001:db8::1", "198.51.100.1"

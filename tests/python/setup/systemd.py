@@ -8,10 +8,11 @@ import tempfile
 import zlib
 from pathlib import Path
 
-from clock import prlimit_option
-from machines import until
+from harness import ROOT, until
 
-CONTROL = Path(__file__).resolve().parents[2] / "config/packaging/debian/control"
+from .clock import prlimit_option
+
+CONTROL = ROOT / "config/packaging/debian/control"
 # The machines have no route to a mirror, so the image includes the package's dependencies.
 DEPENDS = re.search(r"^Depends: (.*)$", CONTROL.read_text(), re.MULTILINE)[1].replace(" ", "")
 PACKAGES = f"systemd,docker.io,iptables,curl,busybox-static,sudo,{DEPENDS}"

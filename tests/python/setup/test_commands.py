@@ -4,7 +4,9 @@ import shutil
 import socket
 import time
 
-from machines import MachinesTest, until
+from harness import until
+
+from .machines import MachinesTest
 
 
 def voters(machine):

@@ -15,13 +15,12 @@ import unittest
 from contextlib import suppress
 from pathlib import Path
 
-import pebble
-from clock import WEEK, with_movable_clock
-from machines import PROGRAM, until
-from seaweed import CREDENTIALS, PORT, Seaweed
-from systemd import Network, build_image
+from harness import PROGRAM, ROOT, pebble, until
+from harness.seaweed import CREDENTIALS, PORT, Seaweed
 
-ROOT = Path(__file__).resolve().parents[2]
+from .clock import WEEK, with_movable_clock
+from .systemd import Network, build_image
+
 GUIDE = (ROOT / "docs/install.md").read_text()
 SITE = "site.agents.example.org"
 HAS_NEW_CERTIFICATE = "sudo test /var/lib/quorate/runner/identity.json -nt before-the-jump"

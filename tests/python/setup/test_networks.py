@@ -5,9 +5,10 @@ import re
 import shutil
 import subprocess
 
-from machines import PROGRAM, until
-from networks import PUBLIC, NetworkTest
-from test_commands import ready, voters
+from harness import PROGRAM, until
+
+from .networks import PUBLIC, NetworkTest
+from .test_commands import ready, voters
 
 
 def peers(host):

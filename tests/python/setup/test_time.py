@@ -9,10 +9,11 @@ import time
 from contextlib import suppress
 from unittest import mock
 
-import clock
-import machines
-from clock import DAY, WEEK
-from machines import MachinesTest, is_alive, until
+from harness import PATIENCE, has_exited, until
+
+from . import clock, machines
+from .clock import DAY, WEEK
+from .machines import MachinesTest
 
 NOTES = """from pathlib import Path
 from quorate import Agent
@@ -106,13 +107,13 @@ class Time(MachinesTest):
             for pid in pids:
                 with suppress(ProcessLookupError):
                     os.kill(pid, number)
-        until("the processes have exited", lambda: not any(map(is_alive, pids)))
+        until("the processes have exited", lambda: all(map(has_exited, pids)))
         for machine in chosen:
             machine.kill()
 
     def shut_down(self, machine):
         machine.process.terminate()
-        machine.process.wait(machines.PATIENCE)
+        machine.process.wait(PATIENCE)
         machine.process = None
 
     def boot(self, *chosen):

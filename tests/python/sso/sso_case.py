@@ -5,14 +5,13 @@ import os
 import subprocess
 import tempfile
 import threading
-import unittest
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from issuers import Browser, Issuer, Nanoidp, Page
-from managers import PATIENCE, Cluster, until
+from harness import PATIENCE, ClusterTest, until
+from harness.issuers import Browser, Issuer, Nanoidp, Page
 
 ISSUER_PORT = int(os.environ.get("ISSUER_PORT", "8410"))
 REDIRECT_PORT = ISSUER_PORT + 1
@@ -23,9 +22,8 @@ for variable in list(os.environ):
         del os.environ[variable]
 
 
-class SsoTest(unittest.TestCase):
-    maxDiff = None
-    cluster: Cluster
+class SsoTest(ClusterTest):
+    runners = 0
     issuer: Any
 
     @classmethod
@@ -36,8 +34,7 @@ class SsoTest(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.issuer = cls.start_issuer()
         cls.addClassCleanup(cls.issuer.close)
-        cls.cluster = Cluster(runners=0)
-        cls.addClassCleanup(cls.cluster.close)
+        super().setUpClass()
         cls.address = f"--endpoint {','.join(cls.cluster.endpoints)} --ca {cls.cluster.ca}"
         for namespace in ("shop", "blog"):
             cls.cluster.cli("namespace", "create", namespace)

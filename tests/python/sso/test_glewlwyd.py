@@ -2,8 +2,9 @@
 
 import json
 
-from issuers import CLIENT_ID, Glewlwyd, Issuer
-from sso_case import ISSUER_PORT, REDIRECT_PORT, SsoTest
+from harness.issuers import CLIENT_ID, Glewlwyd, Issuer
+
+from .sso_case import ISSUER_PORT, REDIRECT_PORT, SsoTest
 
 
 class WithGlewlwyd(SsoTest):

@@ -9,9 +9,10 @@ from http.server import BaseHTTPRequestHandler
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from issuers import encode_part
-from managers import until
-from sso_case import SsoTest
+from harness import until
+from harness.issuers import encode_part
+
+from .sso_case import SsoTest
 
 RULE = "--audience ci --claim sub=job --claim sub=alice --role operator"
 

@@ -5,9 +5,10 @@ import re
 import socket
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from issuers import CLIENT_ID, Browser
-from managers import until
-from sso_case import REDIRECT_PORT, SsoTest
+from harness import until
+from harness.issuers import CLIENT_ID, Browser
+
+from .sso_case import REDIRECT_PORT, SsoTest
 
 
 class People(SsoTest):

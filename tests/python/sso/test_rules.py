@@ -4,8 +4,9 @@ import json
 from http.server import BaseHTTPRequestHandler
 from typing import Any
 
-from issuers import Browser
-from sso_case import SsoTest
+from harness.issuers import Browser
+
+from .sso_case import SsoTest
 
 RULE = "--audience ci --claim sub=job --role viewer"
 

@@ -6,8 +6,9 @@ import signal
 import subprocess
 import time
 
-from managers import has_exited, until
-from telemetry_case import TelemetryTest
+from harness import has_exited, until
+
+from .telemetry_case import TelemetryTest
 
 
 def numbers(first, last):
@@ -184,5 +185,5 @@ class Output(TelemetryTest):
             (["find", "-l", "team"], 2, "cannot be used with"),
             ([], 2, "required"),
         ):
-            done = self.try_cli("agent", "logs", *arguments)
+            done = self.cluster.run("agent", "logs", *arguments)
             self.assertEqual((done.returncode, reason in done.stderr), (code, True), done.stderr)

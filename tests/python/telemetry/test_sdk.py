@@ -5,7 +5,7 @@ import subprocess
 import sys
 import unittest
 
-from collector import Collector
+from .collector import Collector
 
 PROGRAM = """
 from opentelemetry import trace

@@ -5,11 +5,12 @@ import json
 import ssl
 import subprocess
 
-from collector import Collector
 from google.rpc.status_pb2 import Status
-from managers import until
+from harness import until
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceResponse
-from telemetry_case import TelemetryTest
+
+from .collector import Collector
+from .telemetry_case import TelemetryTest
 
 MANAGERS = ("manager-1", "manager-2", "manager-3")
 
@@ -35,7 +36,7 @@ class Settings(TelemetryTest):
             ("sample_percent=101", "from 0 to 100"),
             ("attributes=service.name=x", "reserved"),
         ):
-            done = self.try_cli("cluster", "settings", f"telemetry.{setting}")
+            done = self.cluster.run("cluster", "settings", f"telemetry.{setting}")
             self.assertEqual((done.returncode > 0, reason in done.stderr), (True, True), done.stderr)
             self.assertNotIn("hunter2", done.stderr)
 
@@ -77,7 +78,7 @@ class Settings(TelemetryTest):
 
     def test_health_warns_while_an_export_fails(self):
         def failing():
-            checks = json.loads(self.try_cli("cluster", "health", "-o", "json").stdout)["checks"]
+            checks = json.loads(self.cluster.run("cluster", "health", "-o", "json").stdout)["checks"]
             details = [one["detail"] for one in checks if one["name"] == "telemetry" and one["warning"]]
             return {name for name in ("output", "audit") if any(f"export `{name}`" in one and "401" in one for one in details)}
 
@@ -151,7 +152,7 @@ class Settings(TelemetryTest):
         self.shell("during", "true")
         leader = f"manager-{self.cluster.leader()}"
         self.cluster.kill(leader)
-        self.addCleanup(until, "the manager is back", lambda: self.try_cli("cluster", "health").returncode == 0)
+        self.addCleanup(until, "the manager is back", lambda: self.cluster.run("cluster", "health").returncode == 0)
         self.addCleanup(self.cluster.start, leader)
         self.collector.start()
         until("the new leader has caught up", lambda: audited("during") and is_running("during"))

@@ -10,9 +10,10 @@ from http.client import HTTPConnection
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from managers import PATIENCE, until
+from harness import PATIENCE, until
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
-from telemetry_case import TelemetryTest
+
+from .telemetry_case import TelemetryTest
 
 HERE = Path(__file__).resolve().parent
 CALLER_SPAN = "00f067aa0ba902b7"

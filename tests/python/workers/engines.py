@@ -4,10 +4,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from cluster import until
-from site_cluster import PORT
+from harness import FIRST_PORT, until
 
-NETWORK = f"10.94.{PORT // 30 % 256}"
+NETWORK = f"10.94.{FIRST_PORT // 30 % 256}"
 
 # This machine, as every engine sees it.
 HOST = f"{NETWORK}.1"
@@ -27,7 +26,7 @@ def ip(line, check=True):
 class Engine:
     def __init__(self, home: Path, number: int):
         self.name, self.address, self.dir = f"e{number}", f"{NETWORK}.{number + 1}", home / f"e{number}"
-        self.url, self.link = f"unix://{self.dir}/docker.sock", f"qe{PORT}-{number}"
+        self.url, self.link = f"unix://{self.dir}/docker.sock", f"qe{FIRST_PORT}-{number}"
         self.dir.mkdir()
         self.disconnect()
         link = self.link

@@ -12,25 +12,15 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-import cluster
-from cluster import until
+from harness import FIRST_PORT, PATIENCE, PROGRAM, capture, clean_env, docker, until
 
-PATIENCE = cluster.PATIENCE = int(os.environ.get("QUORATE_PATIENCE", "180"))
-PROGRAM = str(Path(os.environ["QUORATE_PROGRAM"]).absolute())
-PORT = int(os.environ.get("QUORATE_PORT", "7400"))
 SOCKET = "/var/run/docker.sock"
 MANAGERS = (1, 2, 3)
 
 
-def docker(*args: str) -> str:
-    done = subprocess.run(["docker", *args], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"docker {' '.join(args)}: {done.stderr}"
-    return done.stdout.strip()
-
-
 def port(manager: int, offset: int) -> int:
     """The API's port at offset 0, followed by those for peers and sessions. The gateway's is at offset 4."""
-    return PORT + 10 * (manager - 1) + offset
+    return FIRST_PORT + 10 * (manager - 1) + offset
 
 
 def page(number: int, path: str, token: str) -> str | None:
@@ -52,8 +42,7 @@ class CommandLineTest(unittest.TestCase):
     def setUp(self) -> None:
         self.home = Path(self.enter(tempfile.TemporaryDirectory(prefix="quorate-workers-")))
         self.label = f"test={secrets.token_hex(8)}"
-        self.env = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "XDG_"))}
-        self.env["HOME"] = str(self.home)
+        self.env = clean_env(self.home)
 
     def enter(self, manager: Any) -> Any:
         self.addCleanup(manager.__exit__, None, None, None)
@@ -65,17 +54,7 @@ class CommandLineTest(unittest.TestCase):
             "QUORATE_CA": str(self.home / "bundle/ca.pem"),
             "QUORATE_TOKEN_FILE": str(self.home / "bundle/admin.token"),
         }
-        line = [PROGRAM, f"--timeout={PATIENCE}s", *args]
-        return subprocess.run(
-            line,
-            cwd=self.home,
-            env=env,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=3 * PATIENCE,
-        )
+        return capture([PROGRAM, f"--timeout={PATIENCE}s", *args], self.home, env, timeout=3 * PATIENCE)
 
     def cli(self, *args: str) -> str:
         done = self.attempt(*args)

@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from site_cluster import SOCKET
+from .site_cluster import SOCKET
 
 # Longer than a manager waits for an engine that does not respond to pings.
 DELAY = 6

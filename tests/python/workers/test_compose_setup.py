@@ -6,10 +6,11 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from cluster import until
-from site_cluster import MANAGERS, PROGRAM, CommandLineTest, docker, page, port
+from harness import PROGRAM, ROOT, docker, until
 
-SETUP = Path(__file__).resolve().parents[2] / "config/docker"
+from .site_cluster import MANAGERS, CommandLineTest, page, port
+
+SETUP = ROOT / "config/docker"
 PYTHON = "/usr/bin/python3"
 
 

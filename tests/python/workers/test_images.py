@@ -6,13 +6,13 @@ import shutil
 import socket
 import subprocess
 from contextlib import suppress
-from pathlib import Path
 
-from cluster import until
-from site_cluster import SOCKET, WorkerTest, docker, port
-from slow_engine import SlowEngine
+from harness import TOOLS, docker, until
 
-REGISTRY = Path(__file__).parents[2] / "target/registry/bin/docker-registry"
+from .site_cluster import SOCKET, WorkerTest, port
+from .slow_engine import SlowEngine
+
+REGISTRY = TOOLS / "registry/bin/docker-registry"
 
 
 def is_deleted(image: str) -> bool:

@@ -6,13 +6,11 @@ import shutil
 import subprocess
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
-from pathlib import Path
 
-from cluster import until
-from engines import HOST, Engine
-from site_cluster import PROGRAM, CommandLineTest, docker, port
+from harness import PROGRAM, ROOT, TOOLS, docker, until
 
-ROOT = Path(__file__).parents[2]
+from .engines import HOST, Engine
+from .site_cluster import CommandLineTest, port
 
 PROXY = """
 services:
@@ -73,7 +71,7 @@ class Shop(CommandLineTest):
         self.edit("web/Dockerfile", "BASE", "shop-clients")
         self.edit("compose.yaml", 'ports: ["127.0.0.1:${PORT}:8000"]', "")
         self.env |= {"ID": "shop", "DOCKER_HOST": first}
-        nginx = shutil.which("nginx") or ROOT / "target/nginx/bin/nginx"
+        nginx = shutil.which("nginx") or TOOLS / "nginx/bin/nginx"
         subprocess.run(["chmod", "-R", "a+rX", shop], check=True)
         subprocess.run([shop / "images.sh", "shop", self.label, nginx], env=self.env, check=True, stdout=subprocess.DEVNULL)
         images = str(self.home / "images.tar")

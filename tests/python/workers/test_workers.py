@@ -4,8 +4,9 @@ import json
 import signal
 import time
 
-from cluster import until
-from site_cluster import MANAGERS, PROGRAM, WorkerTest, docker
+from harness import PROGRAM, docker, until
+
+from .site_cluster import MANAGERS, WorkerTest
 
 
 class Joining(WorkerTest):

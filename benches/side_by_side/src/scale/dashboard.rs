@@ -1,6 +1,6 @@
 //! The dashboard of a large cluster, in Chromium.
 //!
-//! This module deploys the replicas and keeps the cluster changing. `tests/dashboard/measure.py` drives the browser, and
+//! This module deploys the replicas and keeps the cluster changing. `tests/python/dashboard/measure.py` drives the browser, and
 //! prints its figures as JSON.
 
 use std::{path::Path, process::Stdio, time::Duration};
@@ -119,8 +119,8 @@ async fn browse(
     let target = &stage.cluster.target;
     // The script runs in its own directory.
     let bundled = |name| std::path::absolute(target.bundled_path(name));
-    let output = Command::new(Path::new(ROOT).join("tests/dashboard/run"))
-        .arg("measure.py")
+    let output = Command::new(Path::new(ROOT).join("tests/python/run"))
+        .arg("dashboard.measure")
         .arg(format!("--endpoint=https://{}", target.addresses()[member].api))
         .args(["--agent", agent, "--container", container])
         .arg(format!("--live={}", options.live))
@@ -132,7 +132,7 @@ async fn browse(
         .kill_on_drop(true)
         .output()
         .await
-        .context("cannot run tests/dashboard/run")?;
+        .context("cannot run tests/python/run")?;
     ensure!(
         output.status.success(),
         "measuring the dashboard failed:\n{}",

@@ -2,19 +2,16 @@
 
 import shlex
 import subprocess
-import unittest
-from pathlib import Path
 
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Error, Page
 
-from quorate import Client
+from ..case import ClusterTest
+from ..host import PATIENCE, TOOLS
+from ..population import populate
+from .driver import CONNECTION_ERROR, Browser, Problems, sign_in_link, visit, wait_for_view
 
-from .browser import CONNECTION_ERROR, Browser, Problems, sign_in_link, visit, wait_for_view
-from .managers import PATIENCE, Cluster, has_docker
-from .population import populate
-
-FAILURES = Path(__file__).resolve().parents[3] / "target/dashboard-failures"
+FAILURES = TOOLS / "dashboard-failures"
 
 RUN_AXE = """async ([within, only]) => {
     const { violations } = await axe.run(within, { resultTypes: ["violations"], preload: false, ...(only && { runOnly: [only] }) });
@@ -24,24 +21,17 @@ RUN_AXE = """async ([within, only]) => {
 }"""
 
 
-class DashboardTest(unittest.TestCase):
+class DashboardTest(ClusterTest):
     """The tests of one class share a cluster and a browser. A test fails on any of the browser's `Problems`."""
 
     populated = True
-    docker = False
     runners = 3
 
-    cluster: Cluster
-    client: Client
     browser: Browser
-    maxDiff = None
 
     @classmethod
     def setUpClass(cls) -> None:
-        assert not cls.docker or has_docker(), "these tests need a Docker Engine and busybox-static"
-        cls.cluster = Cluster(cls.runners, cls.docker)
-        cls.addClassCleanup(cls.cluster.close)
-        cls.client = cls.cluster.client
+        super().setUpClass()
         if cls.populated:
             populate(cls.cluster)
         cls.browser = Browser(cls.cluster.ca)
@@ -137,13 +127,5 @@ class DashboardTest(unittest.TestCase):
         line = line[: next((at for at, word in enumerate(line) if word in ("|", "<", "<<", ">")), len(line))]
         # Without a cluster to talk to, a command ends after its arguments are parsed.
         missing = self.cluster.home / "no-such-cluster"
-        done = subprocess.run(
-            [str(self.cluster.program), "--dir", str(missing), *line],
-            cwd=self.cluster.home,
-            env=self.cluster.env,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        done = self.cluster.run("--dir", missing, *line)
         self.assertIn(missing.name, done.stderr, command)

@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 
 from playwright.sync_api import BrowserContext, ConsoleMessage, Dialog, Page, Request, expect, sync_playwright
 
+from ..host import PATIENCE
 from . import chromium
-from .managers import PATIENCE
 
 # True once a view shows its data or an error.
 VIEW_IS_READY = "body:has(nav) main:not([aria-busy=true]):not(:has([aria-busy=true])) h1"

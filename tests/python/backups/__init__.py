@@ -1,0 +1,1 @@
+"""Scheduled backups and restores, with SeaweedFS as the S3 server."""

@@ -1,0 +1,1 @@
+"""Health, problems and metrics while agents fail and disks fill up."""

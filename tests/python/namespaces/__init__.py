@@ -1,0 +1,1 @@
+"""Scoped tokens against every operation, and quotas."""

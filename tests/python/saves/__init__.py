@@ -1,0 +1,1 @@
+"""Saves of real databases and other programs whose machines are killed."""

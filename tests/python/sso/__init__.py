@@ -1,0 +1,1 @@
+"""Single sign-on, with nanoidp and Glewlwyd as issuers."""

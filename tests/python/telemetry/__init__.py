@@ -1,0 +1,1 @@
+"""The export of logs and traces, with the official OpenTelemetry packages."""
