@@ -13,7 +13,7 @@ app = FastAPI()
 LOGIN = """<!doctype html><title>Sign in</title>
 <form method="post" action="login"><label>Name <input name="name" required></label> <button>Sign in</button></form>"""
 
-HOME = """<!doctype html><title>Guestbook</title>
+HOME = """<!doctype html><title>Website</title>
 <h1>Hello, {name}!</h1><p id="live"></p>
 <form method="post" action="logout"><button>Sign out</button></form>
 <script>new WebSocket(new URL("live", location).href.replace("http", "ws")).onmessage = (event) => live.append(event.data)</script>"""

@@ -28,14 +28,14 @@ class GuestBook(unittest.TestCase):
             call(b"")
         self.assertEqual(caught.exception.code, 400)
 
-        runner = cluster.client.agent("visits")["container_name"]
+        runner = cluster.client.agent("guestbook")["container_name"]
         entries = [f"Grüße {number}" for number in range(1, 21)]
         ids = [call(entry.encode())["id"] for entry in entries]
         cluster.signal(runner, signal.SIGKILL)
         self.assertEqual(ids, list(range(1, 21)))
 
         def runs_elsewhere() -> bool:
-            agent = cluster.client.agent("visits")
+            agent = cluster.client.agent("guestbook")
             return bool(agent["state"] == "running" and agent["container_name"] != runner)
 
         until("the guest book runs elsewhere", runs_elsewhere)

@@ -133,7 +133,7 @@ class Reader(unittest.TestCase):
 
     def assert_failed_over(self):
         """Checks that the page's `kill` moved the guest book. A runner that is restarted in time would keep it."""
-        self.type(Step("quorate agent get visits -o 'jsonpath=$.replicas[0].went_back.sync'", ["true"]))
+        self.type(Step("quorate agent get guestbook -o 'jsonpath=$.replicas[0].went_back.sync'", ["true"]))
 
 
 class Readme(Reader):

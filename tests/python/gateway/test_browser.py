@@ -16,7 +16,7 @@ class Browser(DashboardTest):
         deploy_example(cls.cluster, "website")
 
     def test_a_login_works_below_a_path_and_on_a_host_of_its_own(self):
-        bases = [f"{url}/guestbook" for url in self.urls] + [self.urls[0].replace("127.0.0.1", "guestbook.localhost")]
+        bases = [f"{url}/website" for url in self.urls] + [self.urls[0].replace("127.0.0.1", "website.localhost")]
         for base in bases:
             self.problems.allow_host(base)
             page = self.new_page()
@@ -28,25 +28,25 @@ class Browser(DashboardTest):
             expect(page.locator("#live")).to_have_text("Ada L is online.")
             expect(page).to_have_url(f"{base}/")
             self.assertEqual(
-                [cookie["path"] for cookie in page.context.cookies()], ["/" if "localhost" in base else "/guestbook"]
+                [cookie["path"] for cookie in page.context.cookies()], ["/" if "localhost" in base else "/website"]
             )
             page.get_by_role("button", name="Sign out").click()
             expect(page).to_have_url(f"{base}/login")
 
     def test_the_dashboard_shows_the_url_and_the_calls(self):
-        url = f"{self.urls[0]}/guestbook/"
+        url = f"{self.urls[0]}/website/"
         self.new_page().request.get(url)
         page = self.open("/gateway", role="viewer")
-        expect(page.get_by_role("row", name="guestbook")).to_contain_text(url)
+        expect(page.get_by_role("row", name="website")).to_contain_text(url)
         self.assert_accessible(page)
-        page.get_by_role("link", name="guestbook", exact=True).click()
+        page.get_by_role("link", name="website", exact=True).click()
         expect(page.locator(".key-values").get_by_role("link", name=url)).to_be_visible()
-        calls = self.client.api("GET", "gateway/agents/guestbook")["calls"]["count"]
+        calls = self.client.api("GET", "gateway/agents/website")["calls"]["count"]
         self.assertGreater(calls, 0)
         expect(page.locator(".stat", has_text="Calls").locator(".stat-value")).to_have_text(str(calls))
         self.assert_accessible(page)
         page = self.open("/", role="viewer")
-        expect(page.locator(".card", has_text="Gateway calls per minute")).to_contain_text("guestbook")
+        expect(page.locator(".card", has_text="Gateway calls per minute")).to_contain_text("website")
         self.assert_accessible(page)
 
     def test_the_dashboard_shows_refused_signatures(self):
@@ -60,10 +60,10 @@ class Browser(DashboardTest):
         page = self.open("/gateway")
         page.get_by_role("button", name="New caller token").click()
         page.get_by_label("Name").fill("site")
-        page.get_by_role("textbox", name="Agents").fill("guestbook, shop-*")
+        page.get_by_role("textbox", name="Agents").fill("website, shop-*")
         self.assert_command_parses(page.locator("dialog .command code").inner_text())
         page.get_by_role("button", name="Create").click()
         expect(page.locator(".new-token")).to_contain_text("qat_")
         (token,) = (token for token in self.client.api("GET", "tokens")["items"] if token["name"] == "site")
-        self.assertEqual(token["scope"], {"agents": ["guestbook", "shop-*"], "rate": 1000})
+        self.assertEqual(token["scope"], {"agents": ["website", "shop-*"], "rate": 1000})
         expect(self.open("/gateway", role="operator").get_by_role("button", name="New caller token")).to_have_count(0)

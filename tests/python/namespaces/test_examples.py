@@ -83,8 +83,8 @@ class Examples(NamespaceTest):
 
     def test_guestbook(self) -> None:
         def check(team: Team) -> None:
-            call(team, "visits", body=team.name.encode())
-            self.assertEqual(json.loads(call(team, "visits")), [team.name])
+            call(team, "guestbook", body=team.name.encode())
+            self.assertEqual(json.loads(call(team, "guestbook")), [team.name])
 
         self.in_both("guestbook", check)
 
@@ -115,7 +115,7 @@ class Examples(NamespaceTest):
 
     def test_website(self) -> None:
         def check(team: Team) -> None:
-            page = call(team, "guestbook", "login", b"name=Ada", Content_Type="application/x-www-form-urlencoded")
+            page = call(team, "website", "login", b"name=Ada", Content_Type="application/x-www-form-urlencoded")
             self.assertIn("Hello, Ada!", page)
 
         self.in_both("website", check)
