@@ -41,7 +41,7 @@ from ._message import Accepted, Firing, Message, Outgoing, current_trace, trace
 from ._stream import Stream
 from ._worker import Agent
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "Accepted",
