@@ -114,10 +114,3 @@ use quorate_runtime::dns;
 pub use quorate_runtime::{backoff, config, destinations, machine, otlp, rate_limit, task, telemetry, wire};
 pub use quorate_security::{admission, probe, security};
 pub use quorate_state::{plan, state};
-
-/// The former name of [`injected_bugs`].
-#[deprecated(note = "use `injected_bugs`")]
-pub use injected_bugs as planted;
-/// The former name of [`rate_limit`].
-#[deprecated(note = "use `rate_limit`")]
-pub use rate_limit as budget;

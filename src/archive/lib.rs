@@ -12,7 +12,6 @@
 
 pub mod archive;
 pub mod backup_store;
-#[doc(hidden)]
 pub mod save_format;
 
 use quorate_model::model;

@@ -12,7 +12,6 @@
 
 pub mod api_types;
 pub mod client;
-#[doc(hidden)]
 pub mod views;
 
 use quorate_model::{command, model};

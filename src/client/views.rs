@@ -71,13 +71,11 @@ impl crate::api_types::ScheduleView {
 
 impl ReplicaView {
     /// Returns the first replica among those that most need attention.
-    #[doc(hidden)]
     pub fn telling(replicas: &[Self]) -> Option<&Self> {
         replicas.iter().min_by_key(|replica| urgency(replica.state))
     }
 
     /// Formats this replica's reason as the reason of an agent that has `replicas` replicas.
-    #[doc(hidden)]
     pub fn as_reason_of(&self, replicas: usize) -> String {
         match replicas {
             1 => self.reason.clone(),
@@ -85,7 +83,6 @@ impl ReplicaView {
         }
     }
 
-    #[doc(hidden)]
     pub fn new(status: ReplicaStatus, state: &State) -> Self {
         let container = status.container();
         let active = status.active.as_ref();
@@ -212,7 +209,6 @@ impl SecretView {
     }
 
     /// Like [`Self::new`], but names only the agents in a scope.
-    #[doc(hidden)]
     pub fn within(secret: &Secret, state: &State, scope: &Scope) -> Self {
         let readers = state.readers(&InputKey::Secret(secret.name.clone()));
         let readers = readers.filter(|agent| scope.covers(&agent.spec.name));
@@ -296,7 +292,6 @@ impl From<&State> for HubStats {
 
 impl HubStats {
     /// The totals of a scope. In namespaces, `counts` covers only the mailboxes that still exist.
-    #[doc(hidden)]
     pub fn within(state: &State, scope: &Scope) -> Self {
         if scope.is_cluster() {
             return Self::from(state);

@@ -30,7 +30,6 @@ pub mod hub;
 pub mod legacy;
 pub mod oidc;
 mod problems;
-#[doc(hidden)]
 pub mod saves;
 pub mod session;
 

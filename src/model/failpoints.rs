@@ -100,7 +100,6 @@ pub fn reach(name: &str) {
 }
 
 #[cfg(feature = "failpoints")]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! failpoint {
     ($name:literal) => {
@@ -109,7 +108,6 @@ macro_rules! failpoint {
 }
 
 #[cfg(not(feature = "failpoints"))]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! failpoint {
     ($name:literal) => {};

@@ -272,7 +272,6 @@ pub fn is_chosen(bug: Bug) -> bool {
 }
 
 #[cfg(feature = "planted")]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
@@ -286,7 +285,6 @@ macro_rules! planted {
 }
 
 #[cfg(not(feature = "planted"))]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
@@ -304,7 +302,6 @@ pub fn plays_next() -> bool {
 }
 
 #[cfg(feature = "planted")]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! plays_next {
     () => {
@@ -313,7 +310,6 @@ macro_rules! plays_next {
 }
 
 #[cfg(not(feature = "planted"))]
-#[doc(hidden)]
 #[macro_export]
 macro_rules! plays_next {
     () => {

@@ -17,6 +17,5 @@ pub mod failpoints;
 #[macro_use]
 pub mod injected_bugs;
 pub mod command;
-#[doc(hidden)]
 pub mod errors;
 pub mod model;

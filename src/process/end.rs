@@ -113,9 +113,3 @@ pub fn of_runner(error: &RunnerError) -> u8 {
 pub fn while_doing(what: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{what}: {error}"))
 }
-
-/// The former name of [`error_chain`].
-#[deprecated(note = "use `model::error_chain`")]
-pub fn chain(error: &dyn Error) -> String {
-    error_chain(error)
-}

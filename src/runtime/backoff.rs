@@ -11,7 +11,6 @@ use reqwest::header::{HeaderMap, RETRY_AFTER};
 
 /// The delay that a response asks for, [in seconds or as a date](https://www.rfc-editor.org/rfc/rfc9110#section-10.2.3).
 /// The caller must limit it.
-#[doc(hidden)]
 pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse::<u64>() {
@@ -59,14 +58,6 @@ impl Backoff {
     /// Resets the maximum delay to `first`.
     pub fn reset(&mut self) {
         self.failures = 0;
-    }
-}
-
-impl Backoff {
-    /// The former name of [`Self::next_max_delay`].
-    #[deprecated(note = "use `next_max_delay`")]
-    pub fn whole(&mut self) -> Duration {
-        self.next_max_delay()
     }
 }
 

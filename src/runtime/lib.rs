@@ -22,14 +22,11 @@
 pub mod backoff;
 pub mod config;
 pub mod destinations;
-#[doc(hidden)]
 pub mod dns;
-#[doc(hidden)]
 pub mod interfaces;
 pub mod machine;
 pub mod otlp;
 pub mod rate_limit;
-#[doc(hidden)]
 pub mod root_certificates;
 pub mod task;
 pub mod telemetry;

@@ -137,7 +137,6 @@ fn least(root: &Path, controller: &str, v2: &str, v1: &str) -> Option<u64> {
 
 /// The directories from the mount point down to this process's control group, as far as they are visible. `controller`
 /// names a hierarchy of version 1, or is empty for version 2.
-#[doc(hidden)]
 pub fn cgroups(root: &Path, controller: &str) -> Vec<PathBuf> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     // Lines such as `0::/system.slice/x.service` and `7:memory:/docker/0123`.
@@ -160,14 +159,12 @@ pub fn cgroups(root: &Path, controller: &str) -> Vec<PathBuf> {
 }
 
 /// Whether a control group is that of the whole machine, in version 1 or 2.
-#[doc(hidden)]
 pub fn is_root_cgroup(dir: &Path) -> bool {
     let has = |file: &str| dir.join(file).exists();
     has("release_agent") || has("cgroup.controllers") && !has("cgroup.type")
 }
 
 /// An id that changes when the machine restarts. Files that were not synced can be trusted only while it is the same.
-#[doc(hidden)]
 pub fn boot_id() -> String {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.trim().to_owned()

@@ -57,22 +57,6 @@ impl TokenBucket {
     }
 }
 
-/// The former name of [`TokenBucket`].
-#[deprecated(note = "use `rate_limit::TokenBucket`")]
-pub type Budget = TokenBucket;
-
-/// The former name of [`RateLimit`].
-#[deprecated(note = "use `rate_limit::RateLimit`")]
-pub type Pace = RateLimit;
-
-impl TokenBucket {
-    /// The former name of [`Self::full`].
-    #[deprecated(note = "use `full`")]
-    pub fn whole(pace: RateLimit) -> Self {
-        Self::full(pace)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;

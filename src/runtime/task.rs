@@ -10,13 +10,11 @@ use tokio::task::{AbortHandle, JoinError, JoinHandle, JoinSet};
 use tokio_util::task::TaskTracker;
 
 /// Like [`tokio::spawn`].
-#[doc(hidden)]
 pub fn spawn_boxed<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed())
 }
 
 /// Runs `work` with [`tokio::task::spawn_blocking`] and returns its result. `work` starts when the future is first polled.
-#[doc(hidden)]
 pub fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> + Send {
@@ -35,7 +33,6 @@ async fn result_of<T: 'static>(
 }
 
 /// A group of tasks with the output `T`.
-#[doc(hidden)]
 pub trait SpawnBoxed<T> {
     /// The return type of the group's own `spawn`.
     type Handle;

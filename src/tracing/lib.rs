@@ -13,7 +13,6 @@ pub use upstream::{
     Event, Instrument, Level, Metadata, Subscriber, callsite, field, level_filters, subscriber,
 };
 
-#[doc(hidden)]
 pub use upstream;
 
 const PUBLIC_CRATE: &[u8] = b"quorate";
@@ -30,13 +29,11 @@ const fn after_crate(module_path: &str) -> &[u8] {
 }
 
 /// Returns the length of [`public_path`].
-#[doc(hidden)]
 pub const fn public_path_len(module_path: &str) -> usize {
     PUBLIC_CRATE.len() + after_crate(module_path).len()
 }
 
 /// Replaces the crate's name in a module path. The result is an array because a constant cannot allocate.
-#[doc(hidden)]
 pub const fn public_path<const LEN: usize>(module_path: &str) -> [u8; LEN] {
     let mut path = [0; LEN];
     let (name, rest) = path.split_at_mut(PUBLIC_CRATE.len());
@@ -59,7 +56,6 @@ macro_rules! target {
 }
 
 /// Calls an upstream macro, and adds the default target unless the arguments have one.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! with_target {
     ($name:ident, target: $($arguments:tt)+) => { $crate::upstream::$name!(target: $($arguments)+) };

@@ -40,7 +40,6 @@ mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
-mod deprecated;
 mod engines;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -58,13 +57,11 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use utoipa_axum::router::OpenApiRouter;
 
-pub use self::deprecated::*;
 use self::{
     access::{browser::codes::SignInCodes, token_cache::TokenCache},
     cluster::member_status::MemberStatusPoller,
     request::{metrics::ReadMetrics, quotas::Quotas},
 };
-#[doc(hidden)]
 pub use self::{cluster::gateway::GatewayStatus, request::serving::serve_with_gateway};
 pub use self::{
     cluster::peer_queries::PeerQueries,

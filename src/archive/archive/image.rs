@@ -28,7 +28,6 @@ struct Manifest {
 
 /// The place of a file in the archive.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Extent {
     offset: u64,
     pub bytes: u64,
@@ -36,7 +35,6 @@ pub struct Extent {
 
 /// An image in an archive on this machine.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SavedImage {
     file: File,
     /// The configuration, as JSON.

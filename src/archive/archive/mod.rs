@@ -21,7 +21,6 @@ use std::{
     time::Duration,
 };
 
-#[doc(hidden)]
 pub use self::{image::SavedImage, overlay::Overlay};
 pub use self::{
     pack::{Attributes, Packer, compress},
@@ -34,11 +33,9 @@ use crate::model::{
 };
 
 /// The longest path or link target, in bytes.
-#[doc(hidden)]
 pub const MAX_PATH_BYTES: usize = 1024;
 
 /// The permission bits that a directory in a volume keeps: also the setgid and sticky bits.
-#[doc(hidden)]
 pub const DIRECTORY_MODES: u32 = 0o3777;
 
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
@@ -112,7 +109,6 @@ pub fn link_stays_inside(path: &Path, target: &Path) -> bool {
 }
 
 /// The paths of the regular files in an uncompressed archive.
-#[doc(hidden)]
 pub fn list_files(archive: &[u8]) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in tar::Archive::new(archive).entries()? {
@@ -125,7 +121,6 @@ pub fn list_files(archive: &[u8]) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Whether a file is an uncompressed archive that has the directory `name` at its top.
-#[doc(hidden)]
 pub fn has_directory(mut file: &std::fs::File, name: &str) -> io::Result<bool> {
     io::Seek::rewind(&mut file)?;
     let mut archive = tar::Archive::new(file);
@@ -135,13 +130,11 @@ pub fn has_directory(mut file: &std::fs::File, name: &str) -> io::Result<bool> {
 }
 
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
-#[doc(hidden)]
 pub fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
     resume_digest_during(path, &Digest::default(), work)
 }
 
 /// Like [`digest_during`], but skips the first bytes of the file, which `prefix` already covers.
-#[doc(hidden)]
 pub fn resume_digest_during<T>(
     path: &Path,
     prefix: &Digest,
@@ -154,7 +147,6 @@ pub fn resume_digest_during<T>(
 }
 
 /// Like [`resume_digest_during`], for an open file. Its position is not used, so `work` may write through the same handle.
-#[doc(hidden)]
 pub fn digest_file_during<T>(
     file: &File,
     prefix: &Digest,
@@ -184,7 +176,6 @@ pub fn digest_file_during<T>(
 }
 
 /// Continues `prefix`, the digest of a file's first bytes, over as much of the rest as `reader` returns.
-#[doc(hidden)]
 pub fn extend_digest<R: Read>(
     path: &Path,
     prefix: &Digest,

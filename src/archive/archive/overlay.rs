@@ -16,7 +16,6 @@ use tar::{Builder, EntryType, Header};
 use crate::model::{Blob, MAX_ARCHIVE_ENTRIES, MAX_BUNDLE_BYTES, digest};
 
 /// A tar archive that is compressed with gzip, because older engines cannot read zstd.
-#[doc(hidden)]
 pub struct Overlay<W: Write> {
     tar: Builder<GzEncoder<W>>,
     entries: usize,

@@ -34,7 +34,6 @@ pub enum Kind {
         owner: Option<(u32, u32)>,
     },
     /// As a state directory, but entries keep their owners, as far as this process may set them.
-    #[doc(hidden)]
     Volume,
 }
 

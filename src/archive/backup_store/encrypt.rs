@@ -18,7 +18,6 @@ use crate::{
 };
 
 /// A complete encrypted backup.
-#[doc(hidden)]
 pub struct Written {
     pub manifest: Manifest,
     /// The size and SHA-256 of the file.

@@ -6,7 +6,6 @@
 //!
 //! `security::backup` defines the file format.
 
-#[doc(hidden)]
 pub mod directory;
 mod encrypt;
 mod names;
@@ -19,7 +18,6 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub(crate) use self::s3::S3Error;
-#[doc(hidden)]
 pub use self::{
     encrypt::Written, names::BackupName, names::Retention, s3::Bucket, s3::S3Access, source::Source,
     source::SourceError,
@@ -27,7 +25,6 @@ pub use self::{
 use crate::security::backup::BackupError;
 
 /// The unencrypted content of a backup.
-#[doc(hidden)]
 pub trait Content: Send {
     /// Its approximate size.
     fn bytes(&self) -> u64;
@@ -38,7 +35,6 @@ pub trait Content: Send {
 
 /// Why a scheduled backup failed.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum SaveError {
     #[error(transparent)]
     Backup(#[from] BackupError),

@@ -11,7 +11,6 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 
 /// `quorate-TIME-CLUSTER-REVISION.backup`, with the time in UTC.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct BackupName {
     time: jiff::Timestamp,
     pub cluster: String,
@@ -52,7 +51,6 @@ impl fmt::Display for BackupName {
 }
 
 /// The rules for deleting old backups.
-#[doc(hidden)]
 pub struct Retention {
     /// Zero keeps all.
     pub keep: usize,

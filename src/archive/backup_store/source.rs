@@ -18,7 +18,6 @@ const MAX_LISTED: usize = 10;
 
 /// Why no backup was found.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum SourceError {
     #[error("{0}")]
     Usage(&'static str),
@@ -35,7 +34,6 @@ pub enum SourceError {
 }
 
 /// A backup that can be read as a local file.
-#[doc(hidden)]
 pub struct Source {
     /// The path to read. For a download, it is valid only on Linux, and while this value lives.
     pub path: PathBuf,

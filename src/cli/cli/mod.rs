@@ -12,7 +12,6 @@ mod configs;
 mod connection;
 mod containers;
 mod deploy;
-mod deprecated;
 mod engines;
 mod gateway;
 mod hub;
@@ -27,7 +26,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
 
-pub use self::deprecated::*;
 use self::output::{Format, Output};
 pub use self::{
     args::help::{with_examples, with_overview, with_short_deploy_help},
@@ -285,7 +283,6 @@ pub async fn run(global: Global, noun: CliCommand, command: &mut clap::Command) 
 
 /// Like [`run`], but compiled as part of this library. An `async fn` is compiled in the crate that awaits it, so the binary would
 /// otherwise get a second copy of the generic code that the commands use.
-#[doc(hidden)]
 #[inline(never)]
 pub fn run_boxed(global: Global, noun: CliCommand, command: &mut clap::Command) -> LocalBoxFuture<'_, u8> {
     Box::pin(run(global, noun, command))

@@ -8,7 +8,6 @@ mod bundles;
 mod cluster;
 mod configs;
 mod containers;
-mod deprecated;
 mod emergency;
 mod engines;
 mod gateway;
@@ -22,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use access::audit::*;
-#[doc(hidden)]
 pub use access::hints::mark_admin_advice;
 pub use access::namespace::*;
 pub use access::sign_in::*;
@@ -45,7 +43,6 @@ pub use configs::secret::*;
 pub use containers::echo::*;
 pub use containers::registry::*;
 pub use containers::stats::*;
-pub use deprecated::*;
 pub use emergency::*;
 pub use engines::discovery::*;
 pub use engines::network::*;
@@ -55,7 +52,6 @@ pub use hub::*;
 pub use keys::*;
 pub use liveness::*;
 pub use migrations::*;
-#[doc(hidden)]
 pub use saves::*;
 
 pub use crate::model::{BlobCounts, unknown_field};

@@ -101,7 +101,6 @@ impl Client {
     }
 
     /// Like [`Self::upload_bundle`], for an open file, which may have no name.
-    #[doc(hidden)]
     pub async fn upload_open_bundle(
         &self,
         file: Arc<std::fs::File>,

@@ -43,7 +43,6 @@ impl Download {
 }
 
 /// A file or directory in a save.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct SavePath<'a> {
     pub agent: &'a str,
@@ -93,7 +92,6 @@ impl Client {
     }
 
     /// As [`Self::checkpoints`], but the manager does not read state directories to compute their `sha256`.
-    #[doc(hidden)]
     pub async fn checkpoints_without_digests(
         &self,
         agent: &str,
@@ -185,7 +183,6 @@ impl Client {
     }
 
     /// As [`Self::put_checkpoint`], for data that need not fit into memory. `read` returns the part with an offset and a size.
-    #[doc(hidden)]
     pub async fn upload_checkpoint(
         &self,
         (agent, replica): (&str, u32),
@@ -227,7 +224,6 @@ impl Client {
     }
 
     /// Restarts a replica from an earlier save. It does not wait for the restart.
-    #[doc(hidden)]
     pub async fn restore_agent(
         &self,
         agent: &str,
@@ -239,13 +235,11 @@ impl Client {
     }
 
     /// One page of the entries at and below a path in a save.
-    #[doc(hidden)]
     pub async fn saved_files(&self, which: SavePath<'_>, page: &Page) -> Result<SavedFiles, ClientError> {
         self.json(page.on(which.request("files"))).await
     }
 
     /// Passes a saved file, or a tar archive of a directory, to `sink`. Returns the save's version. The manager verifies each block.
-    #[doc(hidden)]
     pub async fn stream_saved_file<E: From<ClientError>>(
         &self,
         which: SavePath<'_>,

@@ -13,7 +13,6 @@
 mod access;
 mod agents;
 mod bundles;
-#[doc(hidden)]
 pub mod checkpoints;
 mod cluster;
 mod configs;
@@ -41,7 +40,6 @@ use std::{
 use bytes::Bytes;
 use reqwest::header::HeaderMap;
 
-#[doc(hidden)]
 pub use self::request::originals;
 pub use self::{
     agents::calls::*, agents::keys::KeyFilter, bundles::UploadError, checkpoints::Download,

@@ -11,7 +11,6 @@
 
 mod cluster;
 mod core;
-mod deprecated;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;
@@ -25,7 +24,6 @@ mod storage;
 mod tests;
 mod types;
 
-#[doc(hidden)]
 pub use self::storage::tables::TableWatches;
 pub use self::{
     cluster::{
@@ -35,7 +33,6 @@ pub use self::{
         status::{Fatal, Halt},
         vitals::Vitals,
     },
-    deprecated::*,
     error::{MembershipError, ProposeError, ReadError},
     handle::{Consensus, DEADLINE, Leadership, MAX_PROPOSAL_BYTES, ManagerStatus, Status},
     replication::{requests::FetchStatusRequest, runtime::Runtime, shared_read::SharedRead},

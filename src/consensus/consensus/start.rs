@@ -201,7 +201,6 @@ impl Consensus {
     }
 
     /// Like [`Self::start`]. With `is_detected`, no operator has chosen the addresses, so an older copy may not announce them.
-    #[doc(hidden)]
     pub async fn start_at(options: Options, is_detected: bool) -> Result<(Self, Running), StartError> {
         let Options {
             info,

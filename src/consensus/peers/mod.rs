@@ -15,7 +15,6 @@
 //! Outgoing streams come from a [`Dial`], and incoming ones are passed to [`Peers::serve`]. They are TLS over TCP in
 //! production, and can be any transport in a simulation. The membership comes from [`Members`], which consensus implements.
 
-mod deprecated;
 #[cfg(test)]
 mod golden_tests;
 mod hello;
@@ -38,7 +37,6 @@ use tokio::{
     time::Instant,
 };
 
-pub use self::deprecated::*;
 pub use self::{
     hello::ConnectionKind,
     link::Link,
@@ -381,7 +379,6 @@ impl Peers {
     }
 
     /// The number of other managers that are reachable, and the number of all other managers.
-    #[doc(hidden)]
     pub fn reached(&self) -> (usize, usize) {
         let (others, reachable) = (self.others(), &self.shared.dialer.reachable);
         let reached = others.keys().filter(|id| reachable.contains(**id));

@@ -29,7 +29,6 @@ use crate::{
 const AFTER_PANIC: Duration = Duration::from_secs(1);
 
 /// The adopter of the current settings; `None` while adoption is disabled.
-#[doc(hidden)]
 pub type CurrentAdopter = watch::Receiver<Option<Arc<Adopter>>>;
 
 /// What the loops stand on, beside the replica.
@@ -52,7 +51,6 @@ pub struct Deps {
     /// Reads the secrets with which pools pull their images.
     pub unseal: Unseal,
     /// Reads the layers of uploaded images.
-    #[doc(hidden)]
     pub read_bundle: ReadBundle,
 }
 
@@ -70,7 +68,6 @@ impl Controller {
     }
 
     /// Like [`Self::start`], with an adopter that can change, in place of the one in `deps`.
-    #[doc(hidden)]
     pub fn start_with_adopter<R: StateHandle>(
         replica: R,
         deps: Deps,

@@ -10,7 +10,6 @@
 //! pools act on containers directly. The other loops change the desired state, and runners converge on it.
 
 mod agents;
-mod deprecated;
 mod engines;
 mod hub;
 mod keys;
@@ -32,11 +31,8 @@ use futures::{
 };
 use tokio::time::Instant;
 
-#[doc(hidden)]
 pub use self::controller::CurrentAdopter;
-pub use self::deprecated::*;
 pub use self::engines::adopt;
-#[doc(hidden)]
 pub use self::engines::images::ReadBundle;
 pub use self::{
     controller::{Controller, Deps},

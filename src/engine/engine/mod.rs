@@ -19,7 +19,6 @@
 
 mod adoption;
 mod connection;
-mod deprecated;
 mod images;
 mod last_poll;
 mod networks;
@@ -36,8 +35,6 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 pub use self::adoption::adopt;
-pub use self::deprecated::*;
-#[doc(hidden)]
 pub use self::images::{ImageFile, UnusedUploads, digest_in};
 pub use self::{
     adoption::{
@@ -95,7 +92,6 @@ pub enum EngineEvent {
 }
 
 #[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
 pub mod fake;
 #[cfg(test)]
 mod fake_tests;

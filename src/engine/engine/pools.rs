@@ -142,7 +142,6 @@ impl PoolEngine {
     }
 
     /// Whether the latest call has failed only because the engine was unavailable. Its outcome is then unknown.
-    #[doc(hidden)]
     pub fn was_interrupted(&self) -> bool {
         self.connection.was_interrupted()
     }
@@ -212,7 +211,6 @@ impl PoolEngine {
     }
 
     /// Creates a container unless it exists. Returns whether it has yet to be started.
-    #[doc(hidden)]
     pub async fn create(
         &self,
         pool: &Pool,
@@ -241,7 +239,6 @@ impl PoolEngine {
     }
 
     /// Copies the program that keeps the container of an image pool running.
-    #[doc(hidden)]
     pub async fn install(
         &self,
         pool: &Pool,
@@ -260,7 +257,6 @@ impl PoolEngine {
         installed.map_err(install_error)
     }
 
-    #[doc(hidden)]
     pub async fn start(&self, name: &str) -> Result<(), PoolError> {
         let started = self
             .connection

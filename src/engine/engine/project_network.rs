@@ -177,7 +177,6 @@ impl PoolEngine {
 
     /// Releases the subnet of a project that has left the engine. The engine refuses while a container is still connected, and the
     /// removal of that container tries again.
-    #[doc(hidden)]
     pub async fn remove_project_network(&self, name: &str) {
         let step = Step::change("removing a network");
         let call = self.connection.docker.remove_network(name);

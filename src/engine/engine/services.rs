@@ -113,7 +113,6 @@ impl PoolEngine {
     }
 
     /// The project's volumes for the `VOLUME` paths of an image, if the spec asks for them.
-    #[doc(hidden)]
     pub async fn image_volumes(&self, pool: &Pool, image: &str) -> Result<Vec<Mount>, PoolError> {
         let Some(spec) = pool.container.as_ref().filter(|spec| spec.keeps_image_volumes) else {
             return Ok(Vec::new());
@@ -128,7 +127,6 @@ impl PoolEngine {
     }
 
     /// Connects a created container to its networks, and unpacks its `files` and the seeds of new volumes.
-    #[doc(hidden)]
     pub async fn equip(
         &self,
         pool: &Pool,

@@ -16,7 +16,6 @@ const MAX_KEPT: usize = 16;
 
 impl PoolEngine {
     /// Stops and renames one of a pool's containers. At the limit it fails, so the container keeps its place in the pool.
-    #[doc(hidden)]
     pub async fn keep(&self, pool: PoolId, name: &str) -> Result<(), PoolError> {
         let all = self.list(pool, None).await?;
         let Some(container) = all.iter().find(|one| one.name == name) else {

@@ -19,7 +19,6 @@ pub mod rate;
 mod request;
 mod serving;
 pub mod websocket;
-#[doc(hidden)]
 pub mod workers;
 
 pub use self::request::body;

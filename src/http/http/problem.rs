@@ -221,7 +221,6 @@ impl Problem {
 
     /// Adds a header to the response, after any others of that name.
     #[must_use]
-    #[doc(hidden)]
     pub fn append_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.0.headers.push((name, value));
         self
@@ -250,7 +249,6 @@ impl Problem {
     }
 
     /// Its code.
-    #[doc(hidden)]
     pub fn code(&self) -> Code {
         self.0.code
     }

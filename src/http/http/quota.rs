@@ -122,10 +122,6 @@ impl Drop for QuotaPermit {
     }
 }
 
-/// The former name of [`QuotaPermit`].
-#[deprecated(note = "use `http::quota::QuotaPermit`")]
-pub type Share = QuotaPermit;
-
 #[cfg(test)]
 mod tests {
     use super::*;

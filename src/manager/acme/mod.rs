@@ -54,7 +54,6 @@ struct Leading {
 }
 
 /// Keeps the metrics of the certificates up to date, and orders them while this manager leads. It never returns.
-#[doc(hidden)]
 pub async fn run(consensus: Consensus, keyring: Arc<Keyring>, config: watch::Receiver<Arc<ManagerConfig>>) {
     let leadership = consensus.watch_leadership();
     let mut leading: Option<Leading> = None;

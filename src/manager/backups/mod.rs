@@ -10,7 +10,5 @@
 mod schedule;
 mod snapshot;
 
-#[doc(hidden)]
 pub use self::snapshot::Caller;
-#[doc(hidden)]
 pub use self::{schedule::Scheduler, snapshot::Snapshots};

@@ -44,7 +44,6 @@ const MAX_REASON_CHARS: usize = 500;
 const MAX_REFUSED_DELETIONS: usize = 100;
 
 /// Makes the scheduled backups while this manager leads.
-#[doc(hidden)]
 pub struct Scheduler {
     pub consensus: Consensus,
     pub keyring: Arc<Keyring>,

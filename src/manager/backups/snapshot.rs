@@ -28,7 +28,6 @@ use crate::{
 
 /// The reader of a snapshot. Each kind of caller can have one at a time.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub enum Caller {
     Client,
     Scheduler,
@@ -47,7 +46,6 @@ impl Caller {
 
 /// Why a manager cannot take a snapshot at the moment.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum Busy {
     #[error("this manager is sending another snapshot")]
     Sending,
@@ -57,7 +55,6 @@ pub enum Busy {
 
 /// The parts of a manager that a snapshot is read from.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct Snapshots<'a> {
     pub consensus: &'a Consensus,
     pub keyring: &'a Keyring,
@@ -91,7 +88,6 @@ impl Snapshots<'_> {
 }
 
 /// A snapshot that has not been read yet.
-#[doc(hidden)]
 pub struct Snapshot {
     state: Arc<State>,
     keys: Zeroizing<String>,

@@ -142,7 +142,6 @@ impl Blobs {
     }
 
     /// Waits until a sync fails, and then stops the manager.
-    #[doc(hidden)]
     pub async fn halt_on_failure(self: Arc<Self>, fatal: Fatal) {
         let mut failure = self.store.failure.subscribe();
         let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
@@ -201,7 +200,6 @@ impl Blobs {
     }
 
     /// Like [`Self::store`], for content that is in memory. It is hashed only once.
-    #[doc(hidden)]
     pub async fn store_bytes(
         self: &Arc<Self>,
         uploader: fn(BlobId) -> Uploader,
@@ -256,7 +254,6 @@ impl Blobs {
     }
 
     /// Like [`Self::spare`] and independent of it, so that a scheduled backup does not make a client's snapshot fail.
-    #[doc(hidden)]
     pub fn spare_for_schedule(&self, state: &State) -> Option<Arc<State>> {
         self.spare_in(1, state)
     }

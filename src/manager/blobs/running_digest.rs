@@ -80,7 +80,6 @@ impl RunningDigests {
 
 impl Blobs {
     /// Advances the digest of an upload over some of its stored `parts`. It stops at a part that this manager cannot read.
-    #[doc(hidden)]
     pub async fn advance_digest(&self, upload: BundleId, parts: &[Blob]) {
         let mut running = self.running_digests.of(upload).lock_owned().await;
         // A concurrent request has seen more of the parts.
@@ -101,7 +100,6 @@ impl Blobs {
     ///
     /// # Errors
     /// As [`Self::read`].
-    #[doc(hidden)]
     pub async fn final_digest(
         &self,
         upload: BundleId,

@@ -26,7 +26,6 @@ const HISTORY_STEP: u64 = 64 << 20;
 
 impl Blobs {
     /// Whether this manager's disk can take `bytes` from a client, and still has room for other writes and two snapshots.
-    #[doc(hidden)]
     pub fn has_disk_space(&self, bytes: u64) -> bool {
         let needed = bytes + 2 * self.consensus.state().bytes();
         let disk = self.consensus.vitals().disk;
@@ -34,7 +33,6 @@ impl Blobs {
     }
 
     /// Proposes the eviction of a batch of unused bundles, if there are any.
-    #[doc(hidden)]
     pub async fn evict_bundles(&self) {
         let is_due = self
             .consensus

@@ -38,7 +38,6 @@
 //!
 //! Configs, tokens and secrets of any kind are never written to Redis.
 
-mod deprecated;
 mod items;
 mod keys;
 mod lead;
@@ -59,7 +58,6 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{
-    deprecated::*,
     items::Shapes,
     keys::order_of,
     link::{Settings, SettingsError},

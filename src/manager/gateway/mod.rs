@@ -53,7 +53,6 @@ use self::{
     site::Site,
     traffic::access_log::Entry,
 };
-#[doc(hidden)]
 pub use self::{
     listener::{Protocols, Server},
     traffic::{Counts, MINUTES, Traffic, access_log::CallExport},
@@ -71,7 +70,6 @@ use crate::{
 
 /// The gateway's configuration.
 #[derive(Debug, Clone, PartialEq)]
-#[doc(hidden)]
 pub struct Settings {
     pub address: GatewayAddress,
     pub trusted_proxies: Vec<Cidr>,
@@ -89,7 +87,6 @@ pub struct Settings {
 
 /// The status of a manager's gateway.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Listening {
     /// `None` if it does not listen.
     pub address: Option<GatewayAddress>,
@@ -103,7 +100,6 @@ pub struct Listening {
 
 /// What the gateway needs from the rest of the manager.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Deps {
     pub consensus: Consensus,
     pub streams: Arc<Streams>,

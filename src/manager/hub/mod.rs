@@ -29,7 +29,6 @@ mod payload;
 mod receive;
 mod relay;
 mod send;
-#[doc(hidden)]
 pub mod traffic;
 mod transient;
 mod waiters;
@@ -141,7 +140,6 @@ impl Hub {
 
     /// Like [`Self::call`]. `permit` accounts for the memory of the call. A request drops it together with its payload once it is
     /// accepted, and does not hold it while it waits for the reply.
-    #[doc(hidden)]
     pub async fn call_with_permit(
         &self,
         caller: &HubCaller,

@@ -298,13 +298,11 @@ fn source_of(state: &State, caller: &HubCaller) -> Option<TrafficSource> {
 
 impl Hub {
     /// Reports the messages that this manager has accepted recently.
-    #[doc(hidden)]
     pub fn traffic(&self, query: &TrafficQuery) -> TrafficReport {
         self.traffic.report(query, SystemTime::now().into())
     }
 
     /// The number of transient messages that this manager has accepted since it started.
-    #[doc(hidden)]
     pub fn transient_sent(&self) -> u64 {
         self.traffic.transient.load(Ordering::Relaxed)
     }

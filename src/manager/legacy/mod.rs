@@ -38,7 +38,6 @@ pub fn is_manager_dir(dir: &Path) -> bool {
 }
 
 /// A stopped manager's directory. The manager cannot start while this exists.
-#[doc(hidden)]
 pub struct OldManager {
     pub id: ManagerId,
     pub dir: PathBuf,
@@ -99,7 +98,6 @@ impl OldManager {
 }
 
 /// An old cluster in today's form.
-#[doc(hidden)]
 pub struct Converted {
     pub state: State,
     pub ca: Ca,
@@ -109,7 +107,6 @@ pub struct Converted {
 
 /// Converts the most advanced log among `managers`, which must be all members except the `lost` ones. Logs are copied
 /// into the directory `scratch` to be opened.
-#[doc(hidden)]
 pub fn convert(managers: &[OldManager], lost: &[ManagerId], scratch: &Path) -> io::Result<Converted> {
     let (mut best, mut term) = (None::<(Replayed, &OldManager)>, 0);
     for (number, manager) in managers.iter().enumerate() {

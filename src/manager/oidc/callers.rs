@@ -26,7 +26,6 @@ const MAX_CACHED: usize = 8192;
 
 /// The sender of a JWT that at least one rule for callers accepts.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct JwtCaller {
     pub issuer: String,
     /// The claim `sub`, which is unique only within its issuer.
@@ -40,7 +39,6 @@ pub struct JwtCaller {
 
 /// The access that one rule gives to a caller.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CallerGrant {
     pub rule: Arc<SsoRule>,
     /// The only key that the caller may reach through this rule. It is set exactly if the rule has a `key_claim`.

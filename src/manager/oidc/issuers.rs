@@ -84,7 +84,6 @@ impl Issuer {
 }
 
 /// The result of a fetch, for [`Verifier::record`].
-#[doc(hidden)]
 pub struct FetchedKeys {
     issuer: String,
     keys: Arc<KeySet>,

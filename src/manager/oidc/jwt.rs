@@ -11,7 +11,6 @@ use crate::model::{
 };
 
 /// The largest JWT.
-#[doc(hidden)]
 pub const MAX_JWT_BYTES: usize = 16 << 10;
 
 const MAX_SUBJECT_BYTES: usize = 512;
@@ -21,7 +20,6 @@ const CLOCK_SKEW_SECONDS: u64 = 60;
 
 /// Why a JWT is not accepted. The messages are for its sender, and never contain the JWT.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum JwtError {
     #[error("the JWT has expired: get a new one from its issuer")]
     Expired,

@@ -35,7 +35,6 @@ use tracing::debug;
 
 use self::{callers::CallerCache, issuers::Issuer};
 pub(crate) use self::{callers::CallerGrant, callers::JwtCaller, callers::is_caller_jwt};
-#[doc(hidden)]
 pub use self::{jwt::JwtError, jwt::MAX_JWT_BYTES, rules::check_rule, sign_in::SignIn};
 use crate::{
     command::{Command, Principal, SsoCommand},
@@ -52,7 +51,6 @@ const TICK: Duration = Duration::from_secs(5);
 
 /// A manager's verifier of JWTs. Cheap to clone.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Verifier(Arc<Shared>);
 
 struct Shared {

@@ -46,7 +46,6 @@ fn require(holds: bool, problem: impl Into<String>) -> Result<(), String> {
 }
 
 /// Checks everything that depends neither on the state nor on the issuer. The error says what to change.
-#[doc(hidden)]
 pub fn check_rule(rule: &SsoRuleSpec) -> Result<(), String> {
     check_sizes(rule)?;
     let url = issuer_url(&rule.issuer, &rule.issuer)?;

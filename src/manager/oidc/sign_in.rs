@@ -22,7 +22,6 @@ const JOB_SECONDS: u64 = 3600;
 
 /// The access that the rules give to a verified JWT.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct SignIn {
     pub identity: SsoIdentity,
     pub role: Role,

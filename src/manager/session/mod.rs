@@ -42,7 +42,6 @@ mod access;
 mod agents;
 mod connection;
 mod containers;
-mod deprecated;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod hub;
@@ -62,7 +61,6 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-pub use self::deprecated::*;
 use self::{
     access::limits::RunnerLimitsTable,
     agents::report_window::ReportWindow,
@@ -233,7 +231,6 @@ impl SessionServer {
     }
 
     /// Moves the runners to other managers, as far as they can reach one.
-    #[doc(hidden)]
     pub async fn hand_over(&self) {
         connection::rebalance::hand_over(&self.core, &self.peers).await;
     }

@@ -64,10 +64,8 @@ pub enum CheckpointCommand {
         condition: Precondition,
     },
     /// A change of incremental saves.
-    #[doc(hidden)]
     Save(SaveCommand),
     /// Retains a chunk of an operator's archive, which is too large for one blob.
-    #[doc(hidden)]
     StageArchive {
         replica: ReplicaId,
         chunk: Stored,
@@ -75,7 +73,6 @@ pub enum CheckpointCommand {
         is_first: bool,
     },
     /// As `PutDirectory`, for an operator.
-    #[doc(hidden)]
     PutArchive {
         replica: ReplicaId,
         blob: Blob,
@@ -83,12 +80,10 @@ pub enum CheckpointCommand {
         condition: Precondition,
     },
     /// An operator restarts a replica from one of its checkpoints. The outcome has that checkpoint.
-    #[doc(hidden)]
     Restore { replica: ReplicaId, to: SaveChoice },
 }
 
 /// A change of the incremental saves of state directories.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SaveCommand {
     /// Records that a process may write to its directory, and reports it if the writes of the previous one are not there.
@@ -125,7 +120,6 @@ pub enum SaveCommand {
 }
 
 /// One save in [`SaveCommand::Put`].
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewSave {
     pub replica: ReplicaId,

@@ -107,7 +107,6 @@ named!(
 );
 
 impl Bundles {
-    #[doc(hidden)]
     pub fn check_kept_file(path: &str) -> Result<(), SpecError> {
         line("bundles.kept_files", path)?;
         bounded("bundles.kept_files", path.len(), MAX_KEPT_PATH)?;
@@ -119,12 +118,10 @@ impl Bundles {
 }
 
 impl crate::model::AgentSpec {
-    #[doc(hidden)]
     pub fn has_writable_code(&self) -> bool {
         self.bundles.as_ref().is_some_and(|bundles| bundles.writable)
     }
 
-    #[doc(hidden)]
     pub fn kept_files(&self) -> &[String] {
         self.bundles.as_ref().map_or(&[], |bundles| &bundles.kept_files)
     }
@@ -139,7 +136,6 @@ impl crate::model::AgentSpec {
         )
     }
 
-    #[doc(hidden)]
     pub fn is_released(&self) -> bool {
         self.bundles.as_ref().is_some_and(|bundles| bundles.released)
             || self.image_upload.as_ref().is_some_and(|upload| upload.released)

@@ -10,7 +10,6 @@ mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
-mod deprecated;
 mod encoding;
 mod engines;
 mod gateway;
@@ -24,23 +23,18 @@ mod streams;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-#[doc(hidden)]
 pub use self::access::role;
 pub use self::checkpoints::digest;
-#[doc(hidden)]
 pub use self::checkpoints::save;
 #[cfg(feature = "planted")]
 pub use self::cluster::next;
 pub use self::containers::session;
 #[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
 pub use self::encoding::golden;
 pub use self::encoding::named;
-#[doc(hidden)]
 pub use self::encoding::unknown;
 pub use self::primitives::text;
 pub use access::authority::*;
-#[doc(hidden)]
 pub use access::grant::NamespaceGrant;
 pub use access::namespace::*;
 pub use access::pin::*;
@@ -81,7 +75,6 @@ pub use containers::incarnation::*;
 pub use containers::isolation::*;
 pub use containers::labels::*;
 pub use containers::sample::*;
-pub use deprecated::*;
 pub use engines::adoption::*;
 pub use engines::cidr::*;
 pub use engines::discovery::*;

@@ -47,7 +47,6 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-#[doc(hidden)]
 pub use self::bundles::cache::remove_bundles;
 pub use self::connection::pace;
 pub use self::error::RunnerError;

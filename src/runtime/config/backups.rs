@@ -58,7 +58,6 @@ impl Default for BackupsConfig {
 }
 
 impl S3Config {
-    #[doc(hidden)]
     pub const DEFAULT_REGION: &str = "us-east-1";
 }
 
@@ -79,7 +78,6 @@ impl BackupsConfig {
     }
 
     /// The directory of local backups on a manager with this data directory.
-    #[doc(hidden)]
     pub fn directory(&self, data_dir: &Path) -> PathBuf {
         self.dir.clone().unwrap_or_else(|| {
             let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
@@ -156,12 +154,9 @@ fn is_recipient(key: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Url {
     /// The scheme, host and port; `None` for AWS.
-    #[doc(hidden)]
     pub endpoint: Option<String>,
-    #[doc(hidden)]
     pub bucket: String,
     /// Without a leading or trailing slash.
-    #[doc(hidden)]
     pub path: String,
 }
 

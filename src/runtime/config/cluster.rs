@@ -36,7 +36,6 @@ fn is_storable(key: &str) -> bool {
     SECTIONS.contains(&section(key)) && !LOCAL_KEYS.contains(&key)
 }
 
-#[doc(hidden)]
 pub fn is_known_setting(key: &str) -> bool {
     key == READMIT_SETTING || (is_storable(key) && has_key::<ManagerConfig>(key))
 }
@@ -48,13 +47,11 @@ fn layer_of(settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     layer
 }
 
-#[doc(hidden)]
 pub fn is_secret_setting(key: &str) -> bool {
     SECRET_KEYS.contains(&key)
 }
 
 /// Checks that `settings`, on top of the defaults, are a valid configuration.
-#[doc(hidden)]
 pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     let problem = |(key, value): (&String, &String)| {
         let reason = if key == READMIT_SETTING {
@@ -104,7 +101,6 @@ fn origin() -> Origin {
 
 /// A manager's configuration with the cluster's settings.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Effective {
     pub config: ManagerConfig,
     /// The stored keys to which the manager's own configuration gives another value.

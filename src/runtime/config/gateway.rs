@@ -176,7 +176,6 @@ impl GatewayConfig {
 
 impl super::ManagerConfig {
     /// The gateway's own names, if it gets its certificates from an ACME server.
-    #[doc(hidden)]
     pub fn acme_hosts(&self) -> Option<GatewayHosts> {
         let gateway = &self.gateway;
         let is_used = self.acme.directory.is_some() && gateway.listen.is_some() && !gateway.plain;
@@ -191,7 +190,6 @@ impl super::ManagerConfig {
     }
 
     /// Where callers reach this manager's gateway, which listens on the port `bound`.
-    #[doc(hidden)]
     pub fn gateway_address(&self, bound: u16) -> Option<GatewayAddress> {
         let mut gateway = self.gateway.clone();
         // The machine's own name gets no certificate.

@@ -17,7 +17,6 @@ mod backups;
 mod cache;
 mod check;
 mod cluster;
-mod deprecated;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -32,17 +31,14 @@ mod telemetry;
 mod tests;
 mod values;
 
-pub use self::deprecated::*;
 pub use acme::AcmeConfig;
 pub use addresses::{Port, advertised};
 pub use backups::{BackupsConfig, S3Config, S3Url};
 pub use cache::RedisConfig;
-#[doc(hidden)]
 pub use cluster::{is_known_setting, is_secret_setting, validate_settings};
 pub use error::{ConfigError, Origin, Problem, Problems};
 pub use gateway::GatewayConfig;
 pub use hub::{HubConfig, TopicBackend, TopicsConfig};
-#[doc(hidden)]
 pub use layers::LocalLayers;
 pub use layers::{Layered, Sources};
 pub use logs::{LogFormat, LogsConfig};

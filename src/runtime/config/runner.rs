@@ -75,7 +75,6 @@ pub struct RunnerEngineConfig {
 
 impl RunnerEngineConfig {
     /// The engine's address, if there is a valid one.
-    #[doc(hidden)]
     pub fn url(&self) -> Option<EngineUrl> {
         format!("unix://{}", self.socket.as_ref()?.to_str()?).parse().ok()
     }

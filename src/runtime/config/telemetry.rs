@@ -37,7 +37,6 @@ impl Default for TelemetryConfig {
 
 impl TelemetryConfig {
     /// The collector of a signal, if that signal is exported.
-    #[doc(hidden)]
     pub fn collector(&self, signal: TelemetrySignal) -> Option<Collector> {
         let endpoint = self.endpoint.clone().filter(|_| self.signals.contains(&signal))?;
         let headers = self.headers.as_ref().map_or("", SecretString::expose);
@@ -48,13 +47,11 @@ impl TelemetryConfig {
         })
     }
 
-    #[doc(hidden)]
     pub fn attributes(&self) -> Vec<(String, String)> {
         let pairs = self.attributes.iter().filter_map(|one| one.split_once('='));
         pairs.map(|(key, value)| (key.into(), value.into())).collect()
     }
 
-    #[doc(hidden)]
     pub fn for_runners(&self) -> crate::model::RunnerTelemetry {
         let Some(endpoint) = &self.endpoint else {
             return Default::default();

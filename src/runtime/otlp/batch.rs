@@ -10,7 +10,6 @@ use crate::model::TelemetrySignal;
 
 /// The encoded log records or spans of one source.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Records {
     encoded: Vec<u8>,
     count: u64,
@@ -44,7 +43,6 @@ impl Records {
 
 /// The body of one request. Cheap to clone.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct Batch {
     pub(super) body: Bytes,
     pub(super) count: u64,

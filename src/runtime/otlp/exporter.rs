@@ -48,7 +48,6 @@ const MAX_SPLITS: usize = 32;
 
 /// The result of one attempt to send a batch.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Attempt {
     pub report: ExportReport,
     /// When to send the records again. `None` if they were accepted, or rejected for good.
@@ -57,7 +56,6 @@ pub struct Attempt {
 
 /// Sends the batches of one signal, one at a time.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Exporter {
     collector: Collector,
     signal: TelemetrySignal,

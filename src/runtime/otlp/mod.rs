@@ -14,12 +14,10 @@ mod status;
 
 use metrics::counter;
 
-#[doc(hidden)]
 pub use self::{
     batch::Batch, batch::Records, exporter::Exporter, proto::AnyValue, proto::KeyValue, proto::LogRecord,
     proto::Resource, proto::Severity, proto::Span, proto::SpanStatus, status::ExportStatus,
 };
-#[doc(hidden)]
 pub use self::{queue::Queue, status::problems};
 use crate::{
     model::{ExportReport, TelemetrySignal},
@@ -38,7 +36,6 @@ fn name_of(signal: TelemetrySignal) -> &'static str {
 }
 
 /// Adds a report to this manager's metrics.
-#[doc(hidden)]
 pub fn count(signal: TelemetrySignal, report: &ExportReport) {
     for (metric, more) in [
         (EXPORTED, report.exported),
@@ -51,7 +48,6 @@ pub fn count(signal: TelemetrySignal, report: &ExportReport) {
 }
 
 /// Counts records that were discarded before they could be sent.
-#[doc(hidden)]
 pub fn count_lost(signal: TelemetrySignal, lost: u64) {
     counter!(EXPORT_LOST, "signal" => name_of(signal)).increment(lost);
     status::note_loss(signal);

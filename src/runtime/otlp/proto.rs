@@ -54,7 +54,6 @@ pub(super) struct Scope {
 
 /// The labels of the source of some records.
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct Resource {
     #[prost(message, repeated, tag = "1")]
     pub attributes: Vec<KeyValue>,
@@ -72,7 +71,6 @@ impl Resource {
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
@@ -90,7 +88,6 @@ impl KeyValue {
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct AnyValue {
     #[prost(oneof = "Value", tags = "1, 2, 3, 4")]
     value: Option<Value>,
@@ -156,7 +153,6 @@ impl From<f64> for AnyValue {
 
 /// Values of `SeverityNumber`.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub enum Severity {
     Unspecified = 0,
     Info = 9,
@@ -165,7 +161,6 @@ pub enum Severity {
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct LogRecord {
     #[prost(fixed64, tag = "1")]
     pub time_unix_nano: u64,
@@ -204,7 +199,6 @@ impl LogRecord {
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct Span {
     #[prost(bytes = "bytes", tag = "1")]
     pub trace_id: Bytes,
@@ -232,7 +226,6 @@ impl Span {
 }
 
 #[derive(Clone, PartialEq, Message)]
-#[doc(hidden)]
 pub struct SpanStatus {
     #[prost(int32, tag = "3")]
     code: i32,

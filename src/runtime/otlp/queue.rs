@@ -30,7 +30,6 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The unsent records of one signal.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Queue {
     signal: TelemetrySignal,
     is_on: AtomicBool,

@@ -83,7 +83,6 @@ pub(super) fn note_loss(signal: TelemetrySignal) {
 }
 
 /// At most one problem for each signal. Each completes the sentence "This manager ...".
-#[doc(hidden)]
 pub fn problems() -> Vec<String> {
     let (problems, now) = (shared(), Instant::now());
     let signals = TelemetrySignal::ALL.into_iter();
@@ -94,7 +93,6 @@ pub fn problems() -> Vec<String> {
 
 /// The status of one exporter, of this manager or of a runner. Dropping it withdraws its failure.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct ExportStatus(u64);
 
 impl Default for ExportStatus {

@@ -8,9 +8,7 @@
 //! reuses it, so that recording is one atomic operation. No metric contains a secret or a label of unbounded cardinality.
 //! All managers in a test process share one set of metrics.
 
-#[doc(hidden)]
 pub mod health;
-#[doc(hidden)]
 pub mod latency;
 mod repeats;
 

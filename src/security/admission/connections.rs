@@ -33,7 +33,6 @@ pub struct Bounds {
 }
 
 /// The source that an address belongs to. With IPv6 that is its network: who has one address has all of it.
-#[doc(hidden)]
 pub fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
@@ -258,7 +257,6 @@ impl ConnectionPermit {
     }
 
     /// Like [`Self::identified`], but the source's other connections get no preference.
-    #[doc(hidden)]
     pub fn transferred(&self) {
         self.all.lock().remove(self.number);
     }

@@ -17,7 +17,6 @@ mod connections;
 mod handshakes;
 mod rates;
 
-#[doc(hidden)]
 pub use self::connections::source;
 pub use self::{
     complaints::Complaints,

@@ -40,7 +40,6 @@
 
 mod answer;
 mod connect;
-mod deprecated;
 mod dial;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -54,7 +53,6 @@ use std::{io, time::Duration};
 
 pub use self::{
     answer::{Host, Invitation, answer},
-    deprecated::*,
     dial::{Opened, ProbeResult, Prober},
 };
 use crate::{model::Versions, security::SecurityError, wire::WireError};

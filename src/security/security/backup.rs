@@ -26,7 +26,6 @@ use crate::{
 };
 
 /// Generates an age identity. Returns it, and its recipient.
-#[doc(hidden)]
 pub fn generate_identity() -> (String, String) {
     use age::secrecy::ExposeSecret;
     let identity = x25519::Identity::generate();
@@ -325,7 +324,6 @@ impl Key {
     }
 
     /// Like [`Self::read`], for a file that is open at its start.
-    #[doc(hidden)]
     pub fn read_file(
         &self,
         file: File,

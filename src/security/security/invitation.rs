@@ -19,7 +19,6 @@ type Parts = (u64, [u8; 32]);
 
 /// The access that an invitation grants.
 #[derive(Clone)]
-#[doc(hidden)]
 pub enum Admission {
     /// A manager, and the runner on its machine.
     Manager {
@@ -32,7 +31,6 @@ pub enum Admission {
 }
 
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct Invitation {
     pub admission: Admission,
     pub ca: Fingerprint,
@@ -64,7 +62,6 @@ struct Encoded {
 
 /// Why a text is not an invitation. It never holds any of the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[doc(hidden)]
 pub enum InvitationError {
     #[error("the token does not start with `qit_`")]
     Prefix,

@@ -42,16 +42,12 @@ pub use certificates::leaf::{KeyRequest, Leaf, MANAGER_CERT_FILE, MANAGER_KEY_FI
 pub use certificates::peer::{PeerIdentity, PeerRole, requested_key};
 pub use certificates::trust::{Fingerprint, Trust};
 pub use error::SecurityError;
-#[doc(hidden)]
 pub use invitation::{Admission, Invitation};
 pub use tls::engine::{EngineKeysError, engine_client};
-#[doc(hidden)]
 pub use tls::files::CertificateFiles;
 pub use tls::key_pinning::{KeyPins, NoPins};
-#[doc(hidden)]
 pub use tls::public::{HostKey, certified_key, public_client};
 pub use tls::scan::{channel_binding, probe_client, probe_key, probe_server, probed_key, speaks_probe};
-#[doc(hidden)]
 pub use tls::{is_unknown_to_peer, is_untrusted, outside_server};
 pub use tls::{manager_name, out_of_date, pinned_client, session_client, shown_ca, shut_out, signing_ca};
 pub use token::{ApiToken, JoinToken, TokenError, decode_id, encode_id};

@@ -14,7 +14,6 @@ use crate::{
 };
 
 /// If a pool's project has to leave its engine: the least loaded one that suits its agents, and how long it waits first.
-#[doc(hidden)]
 pub fn failover(state: &State, pool: &Pool) -> Option<(EngineId, Duration)> {
     let delay = state.failover_delay(pool)?;
     let mut agents = state.project_agents(&pool.container.as_ref()?.project);

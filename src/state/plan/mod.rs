@@ -10,14 +10,12 @@
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
 mod agents;
-mod deprecated;
 mod failover;
 mod liveness;
 mod migrations;
 mod pool;
 mod reclaim;
 
-#[doc(hidden)]
 pub use self::{agents::dry_run::dry_run_in, pool::Growth};
 pub use self::{
     agents::{
@@ -27,7 +25,6 @@ pub use self::{
         place::{Plan, Planner, Waiting},
         waits::{Wait, Waits},
     },
-    deprecated::*,
     liveness::{
         breaker::{Quiet, Tally, tally},
         health::{Health, LivenessTransition, judge, verdict},
@@ -38,7 +35,6 @@ pub use self::{
     },
     pool::{Demand, demands, replacement},
 };
-#[doc(hidden)]
 pub use self::{
     failover::failover,
     migrations::{departure::departure, selector::selector_moves},

@@ -50,7 +50,6 @@ pub struct Demand {
 
 /// A demand, with the engines on which its containers would be used.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Growth {
     pub demand: Demand,
     /// Containers beyond these may go to any engine.
@@ -171,7 +170,6 @@ pub fn demands(state: &Arc<State>) -> BTreeMap<PoolId, Demand> {
 }
 
 /// Like [`demands`], with the engines.
-#[doc(hidden)]
 pub fn growths(state: &Arc<State>) -> BTreeMap<PoolId, Growth> {
     let mut growths = waiting_demands(state);
     let unasked = state.pools().filter(|pool| !growths.contains_key(&pool.id));

@@ -208,7 +208,6 @@ impl State {
     }
 
     /// The bundles that no generation uses, and that no deploy is about to use.
-    #[doc(hidden)]
     pub fn evictable_bundles(&self, now: Timestamp) -> impl Iterator<Item = BundleId> {
         self.bundles
             .keys()

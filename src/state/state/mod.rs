@@ -16,7 +16,6 @@ mod checkpoints;
 mod cluster;
 mod configs;
 mod containers;
-mod deprecated;
 mod engines;
 mod gateway;
 mod hub;
@@ -57,15 +56,11 @@ use crate::{
 };
 
 pub use self::access::audit::AuditRecord;
-#[doc(hidden)]
 pub use self::access::namespaces::grants::Excess;
-#[doc(hidden)]
 pub use self::access::namespaces::reads::{Captured, Captures};
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;
-#[doc(hidden)]
 pub use self::checkpoints::folds::DueFold;
-#[doc(hidden)]
 pub use self::cluster::limits::{Limit, LimitUsage};
 pub use self::cluster::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,
@@ -73,12 +68,10 @@ pub use self::cluster::quota::{
 };
 pub(crate) use self::engines::spread::MAX_SPREAD_BY_DEFAULT;
 pub use self::invariants::Violation;
-#[doc(hidden)]
 pub use self::store::import::Import;
 pub use self::store::sections::SnapshotError;
 pub use self::{
     agents::replica::{ReplicaStatus, UNSCHEDULABLE_AFTER},
-    deprecated::*,
     engines::{
         discovery::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY},
         pool::is_retired,
@@ -427,7 +420,6 @@ impl State {
 }
 
 #[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
 pub mod fixture;
 #[cfg(test)]
 pub(crate) mod tests;

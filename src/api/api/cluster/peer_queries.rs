@@ -27,12 +27,10 @@ pub trait PeerQueries: Send + Sync {
         Box::pin(async { BTreeMap::new() })
     }
     /// The architecture of the binary that this manager installs in containers.
-    #[doc(hidden)]
     fn runner_architecture(&self) -> Option<&'static str> {
         None
     }
     /// Whether this manager cannot use some of the cluster's settings.
-    #[doc(hidden)]
     fn has_settings_problem(&self) -> bool {
         false
     }

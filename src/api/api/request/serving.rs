@@ -57,7 +57,6 @@ pub async fn serve(
 }
 
 /// Like [`serve`], for a manager that may have a gateway to report on, and shares its verifier of JWTs with it.
-#[doc(hidden)]
 pub async fn serve_with_gateway(
     listener: TcpListener,
     transport: Transport,

@@ -39,7 +39,6 @@ const PLANNED_PARTS: u64 = 5_000;
 const MAX_PAGES: usize = 1_000;
 
 /// A place in a bucket, and the credentials for it.
-#[doc(hidden)]
 pub struct S3Access {
     pub url: S3Url,
     pub region: String,
@@ -81,7 +80,6 @@ impl S3Access {
 }
 
 /// A client for the backups under one prefix of a bucket.
-#[doc(hidden)]
 pub struct Bucket {
     http: Http,
     bucket: rusty_s3::Bucket,

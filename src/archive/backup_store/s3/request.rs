@@ -40,7 +40,6 @@ const MAX_TEXT_BYTES: usize = 8 << 20;
 
 /// Why a request to S3 failed.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum S3Error {
     #[error("cannot use S3: {0}")]
     Setup(String),

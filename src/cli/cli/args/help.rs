@@ -33,7 +33,6 @@ const FIRST_STEPS: &str = "  quorate deploy ./my-project
 const OF_NOUN: usize = 4;
 
 /// Replaces the top-level help with an overview that fits on one screen.
-#[doc(hidden)]
 pub fn with_overview(command: Command) -> Command {
     let style = command.get_styles().get_header();
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
@@ -77,7 +76,6 @@ fn offered(command: &Command, group: &str) -> Option<String> {
 }
 
 /// Builds the whole command line, and leaves only the common flags in `quorate deploy -h`.
-#[doc(hidden)]
 pub fn with_short_deploy_help(command: Command) -> Command {
     let is_rare = |long: &str| !COMMON_DEPLOY_FLAGS.split(' ').any(|common| common == long);
     let hide_rare = |arg: Arg| {

@@ -58,7 +58,6 @@ fn is_open(words: &[&str]) -> bool {
 }
 
 /// Appends a note if a text advises something that needs an admin, and does not say so. Returns whether it did.
-#[doc(hidden)]
 pub fn mark_admin_advice(text: &mut String) -> bool {
     // A program's own output is not advice, and a viewer must not see parts of it.
     let advice = without_output(text);

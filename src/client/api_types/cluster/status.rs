@@ -229,7 +229,6 @@ pub struct Health {
 
 impl Health {
     /// Keeps only a set of checks, and computes the overall result from those.
-    #[doc(hidden)]
     pub fn select(&mut self, set: CheckSet) {
         self.checks
             .retain(|check| CheckSet::of(&check.name).unwrap_or(CheckSet::All) <= set);
@@ -238,7 +237,6 @@ impl Health {
 }
 
 /// A set of health checks. Each set includes the ones before it.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckSet {
     /// The checks that no agent or worker can fail.

@@ -44,7 +44,6 @@ impl From<Sampled> for SampleView {
 
 /// The current resource usage of an agent.
 #[derive(Debug, Serialize, ToSchema)]
-#[doc(hidden)]
 pub struct AgentUsage {
     /// The replicas that were measured.
     pub replicas: Vec<ReplicaUsage>,
@@ -52,7 +51,6 @@ pub struct AgentUsage {
 
 /// The resource usage of all processes of one replica.
 #[derive(Debug, Serialize, ToSchema)]
-#[doc(hidden)]
 pub struct ReplicaUsage {
     /// The replica's number, from 1.
     pub ordinal: u32,

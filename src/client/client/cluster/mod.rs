@@ -33,13 +33,11 @@ impl Client {
     }
 
     /// The destinations of scheduled backups, and their last results.
-    #[doc(hidden)]
     pub async fn backups(&self) -> Result<BackupStatus, ClientError> {
         self.json(Outgoing::read("/api/v1/cluster/backups")).await
     }
 
     /// Asks the leader for a backup to every destination. It does not wait for them.
-    #[doc(hidden)]
     pub async fn request_backup(&self) -> Result<Changed, ClientError> {
         self.json(Outgoing::write(Method::POST, "/api/v1/cluster/backups"))
             .await

@@ -11,7 +11,6 @@ use crate::model::{Timestamp, text::sanitize};
 const MAX_REASON: usize = 512;
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Readiness {
     /// Why the manager is not ready, if it is not.
     pub problem: Option<String>,
@@ -21,7 +20,6 @@ pub struct Readiness {
 
 impl Client {
     /// Makes a single request to the first endpoint.
-    #[doc(hidden)]
     pub async fn readiness(&self, timeout: Duration) -> Result<Readiness, ClientError> {
         let unavailable = |error: reqwest::Error| ClientError::Unavailable(chain(&error));
         let url = format!("{}/readyz", self.inner.endpoints[0]);

@@ -38,13 +38,11 @@ impl Client {
         self.json(condition.on(request)).await
     }
 
-    #[doc(hidden)]
     pub async fn projects(&self) -> Result<ProjectList, ClientError> {
         self.json(Outgoing::read("/api/v1/projects")).await
     }
 
     /// Moves a project to another engine, or forgets its engine.
-    #[doc(hidden)]
     pub async fn move_project(&self, project: &Name, engine: Option<Name>) -> Result<Changed, ClientError> {
         let request = Outgoing::write(Method::PUT, format!("/api/v1/projects/{project}/engine"));
         self.json(request.json(&ProjectMove { engine })?).await

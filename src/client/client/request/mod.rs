@@ -3,6 +3,5 @@
 mod attempts;
 pub(super) mod lenient;
 pub(super) mod options;
-#[doc(hidden)]
 pub mod originals;
 pub(super) mod send;

@@ -33,7 +33,6 @@ type Read = dyn Fn(Vec<Blob>) -> BoxStream<'static, io::Result<Bytes>> + Send + 
 
 /// Streams the parts of a bundle. Nothing is read before the stream is polled.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct ReadBundle(pub Arc<Read>);
 
 impl fmt::Debug for ReadBundle {

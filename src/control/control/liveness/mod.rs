@@ -17,7 +17,6 @@ mod breaker;
 #[cfg(test)]
 mod breaker_tests;
 mod budget;
-mod deprecated;
 mod earlier_fence;
 mod failover_pace;
 
@@ -34,7 +33,6 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-pub use self::deprecated::*;
 use self::failover_pace::FailoverPace;
 use super::StateHandle;
 use crate::{

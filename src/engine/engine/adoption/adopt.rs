@@ -58,10 +58,6 @@ pub struct AdoptionRequest {
     pub program: Arc<Program>,
 }
 
-/// The former name of [`AdoptionRequest`].
-#[deprecated(note = "use `engine::adopt::AdoptionRequest`")]
-pub type Order = AdoptionRequest;
-
 /// What was found.
 #[derive(Debug)]
 pub enum Standing {

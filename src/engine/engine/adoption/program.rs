@@ -63,7 +63,6 @@ impl Program {
     }
 
     /// Its architecture, by Docker's name for it.
-    #[doc(hidden)]
     pub fn machine(&self) -> &'static str {
         self.machine
     }

@@ -34,7 +34,6 @@ pub(super) fn former_tag_repository(image: &str) -> String {
 }
 
 /// The SHA-256 in `sha256:HEX` or `name@sha256:HEX`.
-#[doc(hidden)]
 pub fn digest_in(reference: &str) -> Option<BlobId> {
     sha256_of(reference.rsplit('@').next()?)
 }
@@ -42,7 +41,6 @@ pub fn digest_in(reference: &str) -> Option<BlobId> {
 impl PoolEngine {
     /// Marks the image that the name `image` was resolved to, if the engine has it. A failure is only logged: the image can
     /// still run, and [`Self::keep_images`] retries.
-    #[doc(hidden)]
     pub async fn keep_image(&self, image: &str, digest: &str) {
         if let Some(digest) = digest_in(digest)
             && let Err(error) = self.try_keep(image, digest).await
@@ -56,7 +54,6 @@ impl PoolEngine {
     }
 
     /// Marks each of the `used` images that the engine has without a mark. The values are their names.
-    #[doc(hidden)]
     pub async fn keep_images(&self, used: &BTreeMap<BlobId, String>) -> Result<(), PoolError> {
         let mut unmarked = BTreeMap::new();
         let listed = self.connection.images(|image| {

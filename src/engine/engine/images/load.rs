@@ -33,7 +33,6 @@ use crate::{
 const BLOCK: u64 = 512;
 
 /// The configuration or a layer of an image.
-#[doc(hidden)]
 pub struct ImageFile {
     pub bytes: u64,
     pub content: BoxStream<'static, io::Result<Bytes>>,
@@ -42,7 +41,6 @@ pub struct ImageFile {
 impl PoolEngine {
     /// Makes sure that the engine has an uploaded image, and returns a reference to it. `files` are its configuration and then
     /// its layers, or `None` if the managers have lost one. `turn` lets one load at a time into the engine.
-    #[doc(hidden)]
     pub async fn load(
         &self,
         digest: BlobId,

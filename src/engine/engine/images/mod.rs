@@ -15,7 +15,6 @@ mod unused;
 use bollard::query_parameters::{RemoveImageOptionsBuilder, TagImageOptionsBuilder};
 
 pub use self::pull::PullFailure;
-#[doc(hidden)]
 pub use self::{keep::digest_in, load::ImageFile, unused::UnusedUploads};
 use super::{
     connection::{error::CallError, responses::Image, timeouts::Step},
@@ -37,7 +36,6 @@ fn familiar(name: &str) -> &str {
 
 /// A tag that a cluster has put on an image.
 #[derive(Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Mark {
     /// The repository and the tag.
     reference: String,
@@ -77,14 +75,12 @@ impl Mark {
 
 impl PoolEngine {
     /// Marks the images that it brings as those of this cluster.
-    #[doc(hidden)]
     pub fn for_cluster(self, cluster: &str) -> Self {
         let cluster = cluster.to_owned();
         Self { cluster, ..self }
     }
 
     /// This cluster's marks.
-    #[doc(hidden)]
     pub async fn marks(&self) -> Result<Vec<Mark>, PoolError> {
         Ok(self.list_marks().await?)
     }

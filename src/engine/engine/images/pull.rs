@@ -141,7 +141,6 @@ pub(super) async fn follow(
 
 impl PoolEngine {
     /// Makes sure that the engine has a pinned image, and returns a reference to it.
-    #[doc(hidden)]
     pub async fn provide(&self, pinned: &str, login: Option<&RegistryLogin>) -> Result<String, PoolError> {
         if let Some((reference, _)) = self.find_pinned(pinned).await? {
             return Ok(reference);

@@ -139,7 +139,6 @@ impl PoolEngine {
 
     /// The digest that a tag has now, as `sha256:HEX`. It pulls nothing. `previous` is the digest of the agent's last deploy.
     /// The result is `None` if the engine cannot tell.
-    #[doc(hidden)]
     pub async fn resolve(
         &self,
         image: &str,

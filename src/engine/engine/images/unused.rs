@@ -25,7 +25,6 @@ const MAX_KEPT: usize = 8;
 
 /// The uploaded images that one engine keeps, and when each was first found unused. A new leader starts the delay again.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct UnusedUploads(BTreeMap<BlobId, Instant>);
 
 impl UnusedUploads {
@@ -37,7 +36,6 @@ impl UnusedUploads {
 
 impl PoolEngine {
     /// Removes those of `marks` whose images are neither `used` nor kept.
-    #[doc(hidden)]
     pub async fn remove_unused(
         &self,
         mut marks: Vec<Mark>,

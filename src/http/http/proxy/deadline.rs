@@ -17,7 +17,6 @@ use tokio::{
 use crate::http::{Code, Problem};
 
 /// The idle limit of every hop behind the gateway. It exceeds the largest `expose.timeout_seconds`, so the gateway's 504 comes first.
-#[doc(hidden)]
 pub const GATEWAY_IDLE: Duration = Duration::from_secs(3660);
 
 /// Ends after `wait`, however long the request's body takes.

@@ -29,14 +29,12 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
 use tokio_util::sync::CancellationToken;
 
 use self::rules::text;
-#[doc(hidden)]
 pub use self::{
     deadline::GATEWAY_IDLE,
     public::{AmbiguousRedirect, Forwarded, PublicRequest},
     splice::splice_for_gateway,
     upstream::{Release, Upstream},
 };
-#[doc(hidden)]
 pub use super::serving::idle_timer::IdleTimer;
 use super::{Code, PeerAddress, Problem, splice};
 use crate::model::{ProxyChoice, ProxyError, ProxyPeer};

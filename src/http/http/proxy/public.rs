@@ -33,7 +33,6 @@ const OF_THE_ORIGIN: &[&str] = &[
 
 /// What the gateway tells an agent about a request.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Forwarded<'a> {
     pub client: IpAddr,
     pub scheme: &'static str,
@@ -48,7 +47,6 @@ pub struct Forwarded<'a> {
 
 /// A validated request. Its path is the one that the agent sees.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct PublicRequest {
     pub method: Method,
     pub uri: Uri,
@@ -65,7 +63,6 @@ pub struct PublicRequest {
 /// A redirect that begins with the prefix, which the agent may have added or may have in its own paths. It is an extension of the
 /// response, whose `Location` assumes that the agent has added it.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct AmbiguousRedirect {
     /// The agent's path if it has not added the prefix.
     pub whole: String,
@@ -79,7 +76,6 @@ pub struct AmbiguousRedirect {
 
 /// Why a request got no response.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct PublicFailure {
     pub problem: Problem,
     /// The request, if it is safe to send it again over another connection.

@@ -42,7 +42,6 @@ pub async fn splice(
 }
 
 /// Like [`splice`], for a caller that enforces the agent's own timeout.
-#[doc(hidden)]
 pub async fn splice_for_gateway(
     caller: impl AsyncRead + AsyncWrite,
     target: impl AsyncRead + AsyncWrite,

@@ -33,12 +33,10 @@ use crate::{
 
 /// Receives the connection after a complete response. It is dropped without a call if the connection cannot be used again, and
 /// in either case only when the call is over.
-#[doc(hidden)]
 pub type Release = Box<dyn FnOnce(Upstream) + Send>;
 
 /// A connection to a target. Dropping it closes the connection.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Upstream {
     sender: http1::SendRequest<Body>,
     over: CancellationToken,

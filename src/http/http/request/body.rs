@@ -19,7 +19,6 @@ use crate::{
 };
 
 /// A body up to this size is parsed or hashed in about a millisecond. Handle a larger one on another thread.
-#[doc(hidden)]
 pub const SMALL_BYTES: usize = 64 << 10;
 
 /// The characters that are kept at each end of a parser's message. The end has room for the expected fields.
@@ -29,7 +28,6 @@ const MESSAGE_ENDS: usize = 1500;
 const WORD_ENDS: usize = 40;
 
 /// Whether a body is known to have at most [`SMALL_BYTES`].
-#[doc(hidden)]
 pub fn is_small(body: &Body) -> bool {
     axum::body::HttpBody::size_hint(body)
         .upper()

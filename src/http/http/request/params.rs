@@ -51,13 +51,11 @@ impl Params {
     }
 
     /// Limits the request to a scope.
-    #[doc(hidden)]
     pub fn within(self, scope: Scope) -> Self {
         Self(self.0, scope)
     }
 
     /// The namespaces that the request may read.
-    #[doc(hidden)]
     pub fn scope(&self) -> &Scope {
         &self.1
     }

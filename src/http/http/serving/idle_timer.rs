@@ -15,7 +15,6 @@ const SHORTEST_PAUSE: Duration = Duration::from_secs(150);
 
 /// The idle timer of a request's connection, or of its stream in HTTP/2. Only servers with slow handlers offer it.
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct IdleTimer(pub(super) Arc<Activity>);
 
 impl IdleTimer {

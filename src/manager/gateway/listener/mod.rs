@@ -22,7 +22,6 @@ use metrics::{Counter, Histogram, counter, histogram};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-#[doc(hidden)]
 pub use self::server::{Protocols, Server};
 use super::{
     Gateway,

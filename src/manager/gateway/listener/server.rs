@@ -32,7 +32,6 @@ const LAST_CALLS: Duration = Duration::from_secs(2);
 
 /// The protocols that a listener accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Protocols {
     /// HTTP/1.1 without TLS.
     Plain,
@@ -41,7 +40,6 @@ pub enum Protocols {
 }
 
 /// A gateway, with any number of listeners.
-#[doc(hidden)]
 pub struct Server {
     gateway: Arc<ArcSwap<Gateway>>,
     certificates: Arc<Certificates>,

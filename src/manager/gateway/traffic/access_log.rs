@@ -42,7 +42,6 @@ const METHODS: [&str; 9] = [
 
 /// The records that the gateway hands to the manager's exporters.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CallExport {
     pub access: Queue,
     pub spans: Queue,

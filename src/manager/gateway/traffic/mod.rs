@@ -17,7 +17,6 @@ use crate::{
 };
 
 /// The minutes that are kept, including the current one.
-#[doc(hidden)]
 pub const MINUTES: u64 = 15;
 
 /// The most agents that are counted in one minute.
@@ -25,7 +24,6 @@ const MAX_AGENTS: usize = 10_000;
 
 /// The calls of one agent in some period.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Counts {
     /// The responses with a status of 500 or above.
     pub errors: u64,
@@ -57,7 +55,6 @@ fn update<T: Default>(minutes: &ByMinute<T>, agent: AgentId, change: impl FnOnce
 
 /// The calls through one manager's gateway.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Traffic {
     calls: ByMinute<Counts>,
     refused_signatures: ByMinute<u64>,

@@ -71,7 +71,6 @@ impl Streams {
     }
 
     /// Whether another manager responds.
-    #[doc(hidden)]
     pub fn reaches_other_manager(&self) -> bool {
         self.managers.reached().0 > 0
     }
@@ -82,13 +81,11 @@ impl Streams {
     }
 
     /// Begins the drain. From now on this manager reports an outage, and accepts no more runners.
-    #[doc(hidden)]
     pub fn begin_drain(&self) {
         self.draining.cancel();
         self.calls.close();
     }
 
-    #[doc(hidden)]
     pub fn is_draining(&self) -> bool {
         self.draining.is_cancelled()
     }
@@ -104,7 +101,6 @@ impl Streams {
     }
 
     /// Waits until the drain has begun and no call is in flight.
-    #[doc(hidden)]
     pub async fn drained(&self) {
         self.calls.wait().await;
     }

@@ -93,7 +93,6 @@ impl Streams {
     }
 
     /// The retained output, which stands in for the log stream of a container that is gone.
-    #[doc(hidden)]
     pub fn tails(&self) -> &Arc<Tails> {
         &self.tails
     }

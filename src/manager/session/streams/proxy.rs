@@ -141,7 +141,6 @@ impl Destination {
     }
 
     /// Like [`Self::of_agent`], but an agent outside the scope is not found.
-    #[doc(hidden)]
     pub fn of_agent_in(
         state: &State,
         scope: &Scope,
@@ -279,7 +278,6 @@ impl Streams {
     }
 
     /// As [`Self::reach`], for the replica `ordinal` of `agent` or for any of its replicas. It wakes a sleeping agent and waits for it.
-    #[doc(hidden)]
     pub async fn reach_agent(
         &self,
         consensus: &Consensus,

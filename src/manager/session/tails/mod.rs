@@ -115,7 +115,6 @@ impl Outbox {
 
 /// The retained tails of the cluster, as one manager sees them.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Tails {
     peers: Peers,
     store: Mutex<TailStore>,

@@ -62,7 +62,6 @@ impl Principal {
     }
 
     /// The id of a client's token.
-    #[doc(hidden)]
     pub fn token(&self) -> Option<TokenId> {
         match self {
             Self::Token { id, .. } => Some(*id),
@@ -72,7 +71,6 @@ impl Principal {
     }
 
     /// The namespaces that it is limited to, or `None` if it is not limited.
-    #[doc(hidden)]
     pub fn scope(&self) -> Option<&Scope> {
         match self {
             Self::Member(member) if !member.scope.is_cluster() => Some(&member.scope),

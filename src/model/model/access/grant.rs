@@ -10,7 +10,6 @@ use crate::model::{
 
 /// Something that a spec uses, and that a namespace's settings can allow.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum NamespaceGrant {
     /// A name prefix in `subscribe`, `allow` or `depends_on`.
     Reach(String),
@@ -52,7 +51,6 @@ impl NamespaceGrant {
 
 impl Namespace {
     /// Whether its settings allow a grant.
-    #[doc(hidden)]
     pub fn allows(&self, grant: &NamespaceGrant) -> bool {
         match grant {
             NamespaceGrant::Reach(prefix) => self.reaches(prefix),
@@ -65,7 +63,6 @@ impl Namespace {
 
 impl AgentSpec {
     /// The grants that it uses, with repeats.
-    #[doc(hidden)]
     pub fn namespace_grants(&self) -> Vec<NamespaceGrant> {
         let mut names: Vec<&str> = self.subscribe.iter().map(TopicPattern::as_str).collect();
         names.extend(self.depends_on.iter().map(|one| one.agent.as_str()));
@@ -88,20 +85,17 @@ impl AgentSpec {
 
 impl Agent {
     /// Whether its reach to the prefix of a name has been withdrawn.
-    #[doc(hidden)]
     pub fn has_lost_reach(&self, name: &str) -> bool {
         !self.withdrawn.is_empty() && self.withdrawn.contains(&NamespaceGrant::reach(name))
     }
 
     /// Whether a user has been withdrawn from it.
-    #[doc(hidden)]
     pub fn has_lost_user(&self, user: &str) -> bool {
         let mut all = self.withdrawn.iter();
         all.any(|one| matches!(one, NamespaceGrant::User(lost) if lost == user))
     }
 
     /// The hosts of its spec that have not been withdrawn.
-    #[doc(hidden)]
     pub fn granted_hosts(&self) -> impl Iterator<Item = &HostName> {
         self.spec.hosts().iter().filter(|host| {
             let mut all = self.withdrawn.iter();
@@ -110,7 +104,6 @@ impl Agent {
     }
 
     /// A copy of its spec without the withdrawn reach and hosts.
-    #[doc(hidden)]
     pub fn spec_without_withdrawn(&self) -> AgentSpec {
         let mut spec = (*self.spec).clone();
         spec.subscribe.retain(|one| !self.has_lost_reach(one.as_str()));

@@ -17,7 +17,6 @@ use crate::model::{
 };
 
 /// The maximum number of namespaces in a cluster.
-#[doc(hidden)]
 pub const MAX_NAMESPACES: usize = 1_000;
 /// The maximum length of each list in a [`NamespaceSpec`].
 const MAX_LISTED: usize = 64;
@@ -29,7 +28,6 @@ const MAX_NAME: usize = 32;
 const MAX_PER_TOKEN: usize = 32;
 
 /// Returns a name up to its first `-` or `.`, which is the name of the namespace that owns it.
-#[doc(hidden)]
 pub fn name_prefix(name: &str) -> &str {
     name.split_once(['-', '.']).map_or(name, |(prefix, _)| prefix)
 }
@@ -77,7 +75,6 @@ impl NamespaceName {
     }
 
     /// Checks that a namespace may have this name.
-    #[doc(hidden)]
     pub fn check_unreserved(&self) -> Result<(), NamespaceError> {
         let of = match self.as_str() {
             CLUSTER_TOKEN => "the cluster's own topics",
@@ -90,7 +87,6 @@ impl NamespaceName {
     }
 
     /// Whether it may be listed in [`NamespaceSpec::reach`].
-    #[doc(hidden)]
     pub fn is_reachable(&self) -> bool {
         self.as_str() != AGENT_ID_PREFIX
     }
@@ -158,13 +154,11 @@ impl Scope {
     }
 
     /// Whether it covers the agent, inbox or topic at an address. Only the whole cluster covers other addresses.
-    #[doc(hidden)]
     pub fn covers_address(&self, address: &Address) -> bool {
         self.is_cluster() || address.owner().is_some_and(|name| self.covers(name))
     }
 
     /// Whether it covers everything that another scope covers.
-    #[doc(hidden)]
     pub fn includes(&self, other: &Self) -> bool {
         let has_all = other
             .namespaces()
@@ -285,7 +279,6 @@ named!(
 
 impl NamespaceSpec {
     /// Checks the lists.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<(), SpecError> {
         bounded("hosts", self.hosts.len(), MAX_LISTED)?;
         bounded("users", self.users.len(), MAX_LISTED)?;
@@ -315,7 +308,6 @@ named!(Namespace, omit & []);
 
 impl Namespace {
     /// Whether a name, or every name that matches a pattern, has its own prefix or one in `reach`.
-    #[doc(hidden)]
     pub fn reaches(&self, name: &str) -> bool {
         self.name.owns(name) || self.spec.reach.iter().any(|other| other.owns(name))
     }

@@ -151,7 +151,6 @@ named!(IssuerKeys, omit & []);
 
 /// The fields of an issuer's discovery document (OpenID Connect Discovery 1.0, RFC 8414) that Quorate uses.
 #[derive(Debug, Deserialize)]
-#[doc(hidden)]
 pub struct IssuerMetadata {
     issuer: String,
     pub jwks_uri: String,
@@ -193,7 +192,6 @@ impl IssuerMetadata {
 }
 
 /// Parses the URL of `issuer` or of one of its endpoints. Only an issuer on a loopback address may use plain HTTP.
-#[doc(hidden)]
 pub fn issuer_url(issuer: &str, text: &str) -> Result<url::Url, String> {
     let shown = crate::model::text::sanitize(text, 200);
     let url = url::Url::parse(text).map_err(|error| format!("`{shown}` is not a URL: {error}"))?;

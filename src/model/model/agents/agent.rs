@@ -114,7 +114,6 @@ pub struct Agent {
     pub runs: Option<Arc<JobRuns>>,
     /// The grants that its specs use, and that an admin has withdrawn from its namespace. They have no effect.
     #[serde(default)]
-    #[doc(hidden)]
     pub withdrawn: Box<[NamespaceGrant]>,
 }
 
@@ -139,7 +138,6 @@ impl Agent {
     }
 
     /// The restarts of all replicas in placements that have ended.
-    #[doc(hidden)]
     pub fn earlier_restarts(&self) -> u64 {
         self.replicas
             .iter()

@@ -40,7 +40,6 @@ impl Constraints {
     }
 
     /// Like [`Self::failing`], but skips the terms whose key is not selected by `applies`.
-    #[doc(hidden)]
     pub fn failing_among<T: AsRef<str>>(
         &self,
         applies: impl Fn(&str) -> bool,

@@ -34,7 +34,6 @@ pub enum Readiness {
 
 impl Readiness {
     /// The end of the sentence "waiting for agent X to".
-    #[doc(hidden)]
     pub fn verb(self) -> &'static str {
         match self {
             Self::Started => "start",

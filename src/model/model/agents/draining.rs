@@ -7,7 +7,6 @@ const SURPLUS_SECONDS: u64 = 3600;
 
 impl AgentSpec {
     /// The drain time of an update or a move, if another replica can serve.
-    #[doc(hidden)]
     pub fn replacement_drain_seconds(&self) -> u64 {
         match self.drain_seconds {
             Some(seconds) => seconds.into(),
@@ -17,13 +16,11 @@ impl AgentSpec {
     }
 
     /// The drain time of a stop that nothing waits for: a scale-down, sleep or a rebalance.
-    #[doc(hidden)]
     pub fn surplus_drain_seconds(&self) -> u64 {
         self.drain_seconds.map_or(SURPLUS_SECONDS, u64::from)
     }
 
     /// Whether a process can keep serving the gateway's calls beside its successor.
-    #[doc(hidden)]
     pub fn serves_beside_successor(&self) -> bool {
         self.may_overlap()
             && self.takes_gateway_calls()

@@ -41,7 +41,6 @@ named!(EmergencyStop, omit & ["resumed"]);
 
 impl EmergencyStop {
     /// Returns an active stop that covers no agent yet.
-    #[doc(hidden)]
     pub fn new(
         id: EmergencyStopId,
         selector: &Constraints,
@@ -79,7 +78,6 @@ impl EmergencyStop {
 
 impl AgentSpec {
     /// Whether the agent's labels satisfy a selector.
-    #[doc(hidden)]
     pub fn has_labels(&self, selector: &Constraints) -> bool {
         selector.failing(|key| self.labels.get(key)).is_none()
     }

@@ -4,13 +4,11 @@ use crate::model::{AgentKind, AgentSpec, RestartPolicy, SpecError};
 
 impl AgentSpec {
     /// Whether the agent runs to completion.
-    #[doc(hidden)]
     pub fn is_job(&self) -> bool {
         self.kind == AgentKind::Job
     }
 
     /// Whether the spec shows that a job expects to be stopped, and to continue in another process.
-    #[doc(hidden)]
     pub fn expects_interruption(&self) -> bool {
         self.restart == RestartPolicy::OnFailure || self.drain_seconds == Some(0) || self.checkpoint.is_some()
     }

@@ -117,7 +117,6 @@ impl Replica {
     }
 
     /// Like [`Self::begin_anew`], within one run of a job: the attempts are kept.
-    #[doc(hidden)]
     pub fn begin_next_attempt(&mut self, now: Timestamp) {
         let attempts = self.attempts;
         self.begin_anew(now);
@@ -212,13 +211,11 @@ impl Placement {
     }
 
     /// Whether its last report says that it runs, but its runner no longer confirms that.
-    #[doc(hidden)]
     pub fn is_in_doubt(&self) -> bool {
         self.unresponsive && self.state == AgentState::Running
     }
 
     /// Why the last periodic save of its state directory failed, if it did.
-    #[doc(hidden)]
     pub fn save_failure(&self) -> Option<&str> {
         let (_, why) = self.reason.split_once(crate::model::text::NOT_SAVED)?;
         // These reasons contain no output of the agent.

@@ -147,7 +147,6 @@ impl<'a> Domain<'a> {
     }
 
     /// The containers that fail together with this one. Without a machine's name, its engine stands in, or else the container.
-    #[doc(hidden)]
     pub fn machine_of(container: &'a Container) -> Self {
         let engine = || container.engine.as_ref().map(|place| Self::Engine(place.engine));
         let known = container.machine().map(Self::Label).or_else(engine);

@@ -145,10 +145,8 @@ pub struct JobRuns {
     #[serde(default)]
     pub skipped_total: u64,
     /// The value of [`Self::last_success`] once that run has left `past`.
-    #[doc(hidden)]
     pub earlier_success: Option<Timestamp>,
     /// The value of [`Self::last_result`] once that run has left `past`.
-    #[doc(hidden)]
     pub earlier_result: Option<RunResult>,
 }
 
@@ -161,7 +159,6 @@ named!(
 const HISTORY: usize = 10;
 
 impl JobRuns {
-    #[doc(hidden)]
     pub fn new_run(&mut self, due: Option<Timestamp>, now: Timestamp) -> JobRun {
         self.last_number += 1;
         JobRun {
@@ -175,13 +172,11 @@ impl JobRuns {
         }
     }
 
-    #[doc(hidden)]
     pub fn record(&mut self, run: JobRun) {
         self.past.push(run);
         self.past.drain(..self.past.len().saturating_sub(HISTORY));
     }
 
-    #[doc(hidden)]
     pub fn end(&mut self, result: RunResult, exit_code: Option<u8>, now: Timestamp) {
         if let Some(run) = self.current.take() {
             let ended_at = Some(now);
@@ -195,14 +190,12 @@ impl JobRuns {
     }
 
     /// When the last successful run ended.
-    #[doc(hidden)]
     pub fn last_success(&self) -> Option<Timestamp> {
         let run = self.past.iter().rfind(|run| run.result == RunResult::Succeeded);
         run.and_then(|run| run.ended_at).or(self.earlier_success)
     }
 
     /// The result of the last run that started and has ended.
-    #[doc(hidden)]
     pub fn last_result(&self) -> Option<RunResult> {
         let run = self.past.iter().rfind(|run| run.result != RunResult::Skipped);
         run.map(|run| run.result).or(self.earlier_result)

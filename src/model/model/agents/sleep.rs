@@ -77,7 +77,6 @@ impl Agent {
     }
 
     /// Whether this replica is either wanted or asleep.
-    #[doc(hidden)]
     pub fn is_available(&self, ordinal: u32) -> bool {
         self.desired == Desired::Running
             && ordinal <= self.spec.replicas

@@ -343,7 +343,6 @@ impl AgentSpec {
     }
 
     /// Whether runners before version 0.3 cannot run it.
-    #[doc(hidden)]
     pub fn needs_runner_0_3(&self) -> bool {
         self.checks_gateway_endpoint()
             || self.exposes_keys()

@@ -2,7 +2,6 @@
 
 use crate::model::{AgentSpec, MountKind};
 
-#[doc(hidden)]
 impl AgentSpec {
     /// Whether the runner holds the agent's output until its files are saved.
     pub fn is_sync(&self) -> bool {

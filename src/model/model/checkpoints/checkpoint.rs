@@ -179,7 +179,6 @@ pub enum RunnerCall {
     Departure,
     /// Announces that a process may write to its state directory. The answer is [`CallResponse::Opened`] or
     /// [`CallResponse::NeedsArchive`].
-    #[doc(hidden)]
     OpenDirectory {
         placement: PlacementId,
         epoch: Revision,
@@ -187,17 +186,14 @@ pub enum RunnerCall {
         restore: Option<u64>,
     },
     /// Saves the changes of a state directory.
-    #[doc(hidden)]
     PutSave(super::save::SaveHeader),
     /// Reads an incremental save. A frame with the sizes of its segments follows [`CallResponse::Bytes`]. The runner then sends
     /// [`SegmentRead`](super::save::SegmentRead)s, and the bytes of each follow another [`CallResponse::Bytes`].
-    #[doc(hidden)]
     ReadSave {
         placement: PlacementId,
         version: Revision,
     },
     /// Asks whether a job's restart has been counted, and may go ahead. If so, the answer is [`CallResponse::Recorded`].
-    #[doc(hidden)]
     CheckAttempt { placement: PlacementId, restarts: u32 },
 }
 
@@ -245,14 +241,12 @@ pub enum CallResponse {
         can_progress: bool,
     },
     /// The managers accept incremental saves of the directory.
-    #[doc(hidden)]
     Opened {
         latest: Option<Checkpoint>,
         /// Whether the next save can be a delta on top of `latest`.
         takes_delta: bool,
     },
     /// The cluster has not been finalized at version 4, so the directory must be saved with [`RunnerCall::PutDirectory`].
-    #[doc(hidden)]
     NeedsArchive,
 }
 

@@ -30,7 +30,6 @@ impl Digest {
     }
 
     /// Adds everything that is left to read. Blocks.
-    #[doc(hidden)]
     pub fn read_to_end(&mut self, mut from: impl Read) -> io::Result<()> {
         let mut part = vec![0; 64 << 10];
         loop {

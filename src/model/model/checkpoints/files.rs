@@ -13,19 +13,15 @@ const MAX_ENTRIES: usize = 64;
 const MAX_ENTRY_BYTES: usize = 200;
 
 /// The file in a service's container with the `VOLUME` paths of its image, as a JSON array.
-#[doc(hidden)]
 pub const IMAGE_VOLUMES_FILE: &str = "/.quorate/volumes.json";
 
 /// The directory at the top of a new volume into which the runner unpacks the volume's save.
-#[doc(hidden)]
 pub const RESTORE_DIR: &str = ".quorate-restore";
 
 /// The file in [`RESTORE_DIR`] that exists until the volume is restored. Only a volume that has it is ever overwritten.
-#[doc(hidden)]
 pub const RESTORE_PENDING: &str = "pending";
 
 /// The start of each clause in a replica's reason that `quorate deploy` repeats.
-#[doc(hidden)]
 pub const FILES_NOTE: &str = "files: ";
 
 /// Whether the files that a program writes follow its replica.
@@ -66,7 +62,6 @@ impl Default for FilesPolicy {
     }
 }
 
-#[doc(hidden)]
 impl AgentSpec {
     /// Its `files`, unless they are turned off.
     pub fn files_policy(&self) -> Option<&FilesPolicy> {

@@ -25,7 +25,6 @@ pub(super) fn explicit_keep<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D
     }
 }
 
-#[doc(hidden)]
 impl CheckpointPolicy {
     /// The policy of `checkpoint = {}`.
     pub fn unspecified() -> Self {
@@ -36,7 +35,6 @@ impl CheckpointPolicy {
     }
 }
 
-#[doc(hidden)]
 impl AgentSpec {
     /// Whether its replicas keep a history of their saves, in addition to `checkpoint.keep`.
     pub fn has_history(&self) -> bool {

@@ -30,7 +30,6 @@ pub enum BackupKind {
 }
 
 impl BackupKind {
-    #[doc(hidden)]
     pub const ALL: [Self; 2] = [Self::Directory, Self::S3];
 }
 
@@ -124,7 +123,6 @@ pub enum BackupReport {
 /// The record of one destination.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-#[doc(hidden)]
 pub struct BackupDestination {
     pub kind: BackupKind,
     pub location: String,
@@ -188,7 +186,6 @@ impl BackupDestination {
 /// Everything that the cluster records about scheduled backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-#[doc(hidden)]
 pub struct BackupRecords {
     pub plan: BackupPlan,
     /// The revision of the last `quorate backup now`.

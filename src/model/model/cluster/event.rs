@@ -291,7 +291,6 @@ pub struct Event {
 
 impl Event {
     /// The name of the agent or inbox that it is about, whose prefix decides the namespace.
-    #[doc(hidden)]
     pub fn owner(&self) -> Option<&Name> {
         match self.subject {
             Subject::Agent(_) | Subject::Mailbox => self.name.as_ref(),

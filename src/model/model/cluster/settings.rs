@@ -8,13 +8,11 @@ use crate::model::{Revision, Sealed, encoding::named::named};
 
 /// The setting that says how a runner returns after its certificate has expired: `auto` or `manual`. Apply reads it, so it is not
 /// part of a manager's own configuration.
-#[doc(hidden)]
 pub const READMIT_SETTING: &str = "runners.readmit";
 
 /// The stored settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-#[doc(hidden)]
 pub struct ClusterSettings {
     /// The text of each key. `None` stands for a secret value, which is the system secret with the name of the key.
     pub values: BTreeMap<String, Option<String>>,
@@ -40,13 +38,10 @@ pub enum SettingChange {
 #[serde(remote = "Self")]
 pub struct SettingsReport {
     /// The keys that it sets although the cluster could store them.
-    #[doc(hidden)]
     pub local: Vec<String>,
     /// The stored keys to which it gives another value.
-    #[doc(hidden)]
     pub overridden: Vec<String>,
     /// Why the manager cannot use some stored settings.
-    #[doc(hidden)]
     pub problem: Option<String>,
 }
 

@@ -23,7 +23,6 @@ pub enum TelemetrySignal {
 }
 
 impl TelemetrySignal {
-    #[doc(hidden)]
     pub const ALL: [Self; 5] = [
         Self::Output,
         Self::Events,
@@ -50,7 +49,6 @@ named!(Collector, omit & ["headers", "ca"]);
 
 impl Collector {
     /// Splits a list of headers into names and values, which are still percent-encoded. An entry without `=` is `None`.
-    #[doc(hidden)]
     pub fn split_headers(list: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
         let entries = list.split([',', '\n']).filter(|entry| !entry.trim().is_empty());
         entries.map(|entry| {
@@ -102,7 +100,6 @@ pub struct ExportReport {
 named!(ExportReport, omit & ["exported", "lost", "failures", "error"]);
 
 impl ExportReport {
-    #[doc(hidden)]
     pub fn add(&mut self, later: Self) {
         self.exported += later.exported;
         self.lost += later.lost;

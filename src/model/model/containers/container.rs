@@ -352,7 +352,6 @@ impl Container {
     }
 
     /// The name of its machine, if a label or its runner gives one.
-    #[doc(hidden)]
     pub fn machine(&self) -> Option<&str> {
         let reported = || self.assessment.as_ref()?.machine.as_deref();
         self.labels.get(MACHINE_KEY).or_else(reported)

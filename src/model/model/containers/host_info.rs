@@ -27,7 +27,6 @@ const PLATFORM: &str = "platform/";
 const PLATFORM_KEYS: [&str; 3] = ["arch", "glibc", "musl"];
 
 /// The constraint key for a container's machine. A label with this key overrides what the runner reports.
-#[doc(hidden)]
 pub const MACHINE_KEY: &str = "quorate.machine";
 
 /// Declared capabilities at most.
@@ -133,13 +132,11 @@ impl HostInfo {
     }
 
     /// The free space below which a disk of this size is full, in bytes.
-    #[doc(hidden)]
     pub fn min_free_disk(size: u64) -> u64 {
         MIN_FREE_DISK.min(size / DISK_STEPS)
     }
 
     /// Like `disk_full`, but also correct for an older runner and before cluster version 4. Apply must use the field.
-    #[doc(hidden)]
     pub fn is_disk_full(&self) -> bool {
         self.disk_full || self.disk_free_bytes < Self::min_free_disk(self.disk_bytes)
     }

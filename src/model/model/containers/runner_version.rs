@@ -10,13 +10,11 @@ impl Capabilities {
     }
 
     /// Whether the runner is of version 0.3 or later, which measures each agent's resource usage and keeps unsaved state directories.
-    #[doc(hidden)]
     pub fn is_0_3_or_later(&self) -> bool {
         !self.has_old_runner() && !self.runner.starts_with("0.2.")
     }
 
     /// Whether the runner is of version 0.4 or later, which reads and writes incremental saves.
-    #[doc(hidden)]
     pub fn is_0_4_or_later(&self) -> bool {
         self.is_0_3_or_later() && !self.runner.starts_with("0.3.")
     }

@@ -12,7 +12,6 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub use super::list_changes::ListChanges;
-#[doc(hidden)]
 pub use super::use_counts::UseCounts;
 pub use crate::model::agents::report::PlacementReport;
 use crate::model::{
@@ -27,23 +26,18 @@ use crate::model::{
 pub const PROTOCOL: Versions = Versions::between(11, SAVES_VERSION);
 
 /// The version that added the calls for incremental saves.
-#[doc(hidden)]
 pub const SAVES_VERSION: u16 = 14;
 
 /// The version that added [`Hello::results`] and [`RunnerCall::CheckAttempt`](crate::model::RunnerCall::CheckAttempt).
-#[doc(hidden)]
 pub const ATTEMPTS_VERSION: u16 = 14;
 
 /// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
-#[doc(hidden)]
 pub const DETACHED_VERSION: u16 = 13;
 
 /// The version that added [`FromManager::Telemetry`] and [`FromRunner::Exported`].
-#[doc(hidden)]
 pub const TELEMETRY_VERSION: u16 = 13;
 
 /// The version that added [`RunnerCall::Departure`](crate::model::RunnerCall::Departure).
-#[doc(hidden)]
 pub const DEPARTURE_VERSION: u16 = 13;
 
 /// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
@@ -195,7 +189,6 @@ pub struct Hello {
     #[serde(default)]
     pub placements: Vec<PlacementReport>,
     /// The results of jobs that the runner has on its disk, newest first. Their placements may have ended.
-    #[doc(hidden)]
     #[serde(default)]
     pub results: Vec<PlacementReport>,
 }
@@ -371,7 +364,6 @@ pub enum FromManager {
     Telemetry(Arc<RunnerTelemetry>),
     /// The successor of a placement keeps files, so the placement must save its own before it ends. It precedes the list that stops
     /// the placement. Since [`SAVES_VERSION`].
-    #[doc(hidden)]
     CarryOver {
         placement: PlacementId,
         files: Box<FilesPolicy>,
@@ -394,7 +386,3 @@ pub struct Assignment {
     /// Whether it shall run; otherwise it is to be stopped and reported.
     pub run: bool,
 }
-
-/// The former name of [`PlacementReport`].
-#[deprecated(note = "use `model::session::PlacementReport`")]
-pub type AgentReport = PlacementReport;

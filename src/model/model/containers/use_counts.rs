@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 /// The number of uses of each key. Keys without a use are not stored.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct UseCounts<K>(BTreeMap<K, usize>);
 
 impl<K> Default for UseCounts<K> {

@@ -2,9 +2,7 @@
 //! types that serialize as strings, and the handling of JSON fields that a reader does not know.
 
 #[cfg(any(test, feature = "test-util"))]
-#[doc(hidden)]
 pub mod golden;
 pub mod named;
 pub(super) mod schema;
-#[doc(hidden)]
 pub mod unknown;

@@ -361,7 +361,6 @@ impl<'de, T, F: FnOnce(Reader<'_>) -> Result<T, NamedError>> Visitor<'de> for Wh
 }
 
 // Makes a struct write its fields with their names in binary formats; see [`mod@crate::model::named`].
-#[doc(hidden)]
 #[macro_export]
 macro_rules! serialize_by_name {
     ($kind:ident, omit $omit:expr) => {
@@ -388,7 +387,6 @@ macro_rules! serialize_by_name {
         }
     };
 }
-#[doc(hidden)]
 pub use serialize_by_name as named;
 
 #[cfg(test)]

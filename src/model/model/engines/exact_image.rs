@@ -12,15 +12,12 @@ use crate::model::{
 };
 
 /// The label with the digest that an image pool and its containers are reserved for, if their agents record one.
-#[doc(hidden)]
 pub const IMAGE_DIGEST_LABEL: &str = "quorate.image-digest";
 
 /// The registry in the names of uploaded images. The domain is reserved by RFC 2606, so nothing can be pulled from it.
-#[doc(hidden)]
 pub const UPLOAD_REGISTRY: &str = "upload.invalid";
 
 /// The most layers of an uploaded image. Docker's own limit is lower.
-#[doc(hidden)]
 pub const MAX_IMAGE_LAYERS: usize = 128;
 
 /// Separates the parts of an image key. No image reference contains it.
@@ -44,19 +41,16 @@ named!(UploadedImage, omit & ["released"]);
 
 impl UploadedImage {
     /// The value of `image` for an agent that runs an uploaded image.
-    #[doc(hidden)]
     pub fn name_for(agent: &str) -> String {
         format!("{UPLOAD_REGISTRY}/{agent}")
     }
 
     /// The digest of the configuration, which lists the digests of the layers.
-    #[doc(hidden)]
     pub fn digest(&self) -> String {
         format!("sha256:{}", self.config)
     }
 
     /// The configuration, and then the layers.
-    #[doc(hidden)]
     pub fn ids(&self) -> impl Iterator<Item = BundleId> {
         [self.config].into_iter().chain(self.layers.iter().copied())
     }
@@ -76,20 +70,17 @@ pub enum UploadPolicy {
 }
 
 impl UploadPolicy {
-    #[doc(hidden)]
     pub fn is_none(&self) -> bool {
         *self == Self::None
     }
 }
 
 /// The SHA-256 in a digest of the form `sha256:HEX`.
-#[doc(hidden)]
 pub fn sha256_of(digest: &str) -> Option<BlobId> {
     digest.strip_prefix("sha256:")?.parse().ok()
 }
 
 /// An image's name without its tag and its digest.
-#[doc(hidden)]
 pub fn repository(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     name.rsplit_once(':')
@@ -98,7 +89,6 @@ pub fn repository(image: &str) -> &str {
 }
 
 /// The host, and any port, that an image is pulled from. The rule is Docker's.
-#[doc(hidden)]
 pub fn registry_of(image: &str) -> &str {
     let is_host = |first: &str| {
         first == "localhost" || first.contains(|c: char| matches!(c, '.' | ':') || c.is_ascii_uppercase())
@@ -119,19 +109,16 @@ fn key_part(key: &str, at: usize) -> Option<&str> {
 }
 
 /// The name and the digest in an image key.
-#[doc(hidden)]
 pub fn split_image_key(key: &str) -> (&str, Option<&str>) {
     (key_part(key, 0).unwrap_or_default(), key_part(key, 1))
 }
 
 /// The value of [`SERVICE_LABEL`] in an image key.
-#[doc(hidden)]
 pub fn service_of_key(key: &str) -> Option<&str> {
     key_part(key, 2)
 }
 
 /// Whether an image key names an uploaded image.
-#[doc(hidden)]
 pub fn is_upload_key(key: &str) -> bool {
     let (image, digest) = split_image_key(key);
     digest.is_some() && registry_of(image) == UPLOAD_REGISTRY
@@ -139,20 +126,17 @@ pub fn is_upload_key(key: &str) -> bool {
 
 impl AgentSpec {
     /// The image key of the pool that runs it.
-    #[doc(hidden)]
     pub fn image_key(&self) -> Option<String> {
         let (image, service) = (self.image.as_deref()?, self.service_id());
         Some(image_key(image, self.image_digest.as_deref(), service.as_deref()))
     }
 
     /// Whether `image` is the name of the agent's own uploaded image.
-    #[doc(hidden)]
     pub fn names_upload(&self) -> bool {
         self.image == Some(UploadedImage::name_for(&self.name))
     }
 
     /// All bundles that the managers must keep for it: those that its runner unpacks, and those of its image and container.
-    #[doc(hidden)]
     pub fn stored_bundle_ids(&self) -> impl Iterator<Item = BundleId> {
         self.bundle_ids()
             .chain(self.image_upload.iter().flat_map(|upload| upload.ids()))
@@ -191,7 +175,6 @@ impl AgentSpec {
 
 impl PoolSpec {
     /// The image key of an image pool.
-    #[doc(hidden)]
     pub fn image_key(&self) -> String {
         let label = |key| self.labels.get(key);
         image_key(&self.image, label(IMAGE_DIGEST_LABEL), label(SERVICE_LABEL))
@@ -200,7 +183,6 @@ impl PoolSpec {
 
 impl Container {
     /// The digest that goes with [`Self::reserved_image`].
-    #[doc(hidden)]
     pub fn reserved_digest(&self) -> Option<&str> {
         self.reserved_image()?;
         self.labels.engine.get(IMAGE_DIGEST_LABEL)

@@ -133,7 +133,6 @@ impl ImagePolicy {
     }
 
     /// The secret with the login for an image's registry.
-    #[doc(hidden)]
     pub fn secret_for(&self, image: &str) -> Option<&Name> {
         let own = self.registry_logins.get(registry_of(image));
         own.or(self.registry_secret.as_ref())
@@ -148,7 +147,6 @@ impl ImagePolicy {
             || !self.grants.is_empty()
     }
 
-    #[doc(hidden)]
     pub fn has_grant(&self, grant: Grant) -> bool {
         self.grants.contains(&grant) || (grant == Grant::ImageUser && self.as_image_user)
     }
@@ -175,7 +173,6 @@ impl ImagePolicy {
     }
 
     /// The spec of the pool with this image key, whose agent may have `container` settings.
-    #[doc(hidden)]
     pub fn pool_spec_with(&self, name: Name, key: &str, container: Option<&ContainerSpec>) -> PoolSpec {
         let (is_upload, (image, digest)) = (is_upload_key(key), split_image_key(key));
         let labels = self.labels.iter().chain([(IMAGE_LABEL, image)]);

@@ -61,10 +61,8 @@ pub enum MountKind {
 
 impl Mount {
     /// The names of directories that conventionally hold packages, build output or temporary files.
-    #[doc(hidden)]
     pub const DISPOSABLE: &str = "node_modules .venv venv vendor __pycache__ .next .nuxt .svelte-kit .angular .cache build dist target tmp";
 
-    #[doc(hidden)]
     pub fn of(kind: MountKind, source: &str, target: &str) -> Self {
         Self {
             kind,
@@ -78,7 +76,6 @@ impl Mount {
     }
 
     /// The project's volume for a path that an agent mounts without a name, or that is a `VOLUME` of its image.
-    #[doc(hidden)]
     pub fn unnamed_volume(agent: &str, target: &str) -> Self {
         let mut hash = crate::model::digest::Digest::default();
         hash.update(target.trim_end_matches('/').as_bytes());
@@ -91,7 +88,6 @@ impl Mount {
 
     /// Its name, or `AGENT-*` for an unnamed volume. A project records the volumes of an image under that key, because only the engine
     /// knows their paths.
-    #[doc(hidden)]
     pub fn volume_key(&self) -> String {
         match self.source.rsplit_once('-') {
             Some((agent, _)) if Self::unnamed_volume(agent, &self.target).source == self.source => {
@@ -101,21 +97,18 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
     pub fn unnamed_key(agent: &str) -> String {
         format!("{agent}-*")
     }
 
     /// Whether a path is one of [`Self::DISPOSABLE`]. An unnamed volume there is not kept, because it would hide the files of the
     /// next image.
-    #[doc(hidden)]
     pub fn is_disposable(target: &str) -> bool {
         let name = target.trim_end_matches('/').rsplit('/').next();
         Self::DISPOSABLE.split(' ').any(|known| Some(known) == name)
     }
 
     /// Whether its data outlives the container.
-    #[doc(hidden)]
     pub fn is_persistent(&self) -> bool {
         match self.kind {
             MountKind::Volume | MountKind::Named | MountKind::External => true,
@@ -124,7 +117,6 @@ impl Mount {
         }
     }
 
-    #[doc(hidden)]
     pub fn needed_grants(&self) -> impl Iterator<Item = Grant> + use<> {
         let is_external = matches!(self.kind, MountKind::Named | MountKind::External);
         let is_host = self.kind == MountKind::Host || !self.driver_opts.is_empty();

@@ -25,7 +25,6 @@ pub enum Grant {
 }
 
 impl Grant {
-    #[doc(hidden)]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ImageUser => "image-user",
@@ -70,7 +69,6 @@ named!(
 
 impl ProjectHome {
     /// The engine's name for a mount of kind `volume`.
-    #[doc(hidden)]
     pub fn volume_name(&self, mount: &Mount) -> String {
         let Self {
             network,
@@ -86,7 +84,6 @@ impl ProjectHome {
 }
 
 /// The place of a new container in its project.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ProjectSite<'a> {
     pub home: Option<&'a ProjectHome>,

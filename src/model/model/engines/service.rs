@@ -20,15 +20,12 @@ use crate::model::{
 };
 
 /// The label of a service's pool and containers. Its value is the agent's name, `:` and a hash of the [`ContainerSpec`].
-#[doc(hidden)]
 pub const SERVICE_LABEL: &str = "quorate.service";
 
 /// The directory in a service's container to which the links of [`ContainerSpec::secrets`] point.
-#[doc(hidden)]
 pub const SECRETS_LINK: &str = "/dev/shm/quorate-secrets";
 
 /// The most entries of each list in a [`ContainerSpec`].
-#[doc(hidden)]
 pub const MAX_CONTAINER_ENTRIES: usize = 64;
 
 /// Settings for containers that belong to one agent. Each replica gets its own container.
@@ -115,20 +112,17 @@ pub struct PublishedPort {
 named!(PublishedPort, omit & []);
 
 /// Whether a text can be resolved by Docker's DNS server.
-#[doc(hidden)]
 pub fn is_container_host_name(text: &str) -> bool {
     text.parse::<NetworkName>().is_ok()
 }
 
 /// Whether a secret may be linked at this path without [`Grant::ImageUser`].
-#[doc(hidden)]
 pub fn is_default_secret_path(path: &str) -> bool {
     path.starts_with("/run/secrets/")
 }
 
 impl ContainerSpec {
     /// A spec that asks for nothing but containers of its own.
-    #[doc(hidden)]
     pub fn of_project(project: Name) -> Self {
         Self {
             project,
@@ -150,13 +144,11 @@ impl ContainerSpec {
     }
 
     /// Whether `mounts` has persistent data. Only the engine knows whether the image has volumes too.
-    #[doc(hidden)]
     pub fn has_volumes(&self) -> bool {
         self.mounts.iter().any(Mount::is_persistent)
     }
 
     /// Whether `mounts` has a volume or another mount at this path.
-    #[doc(hidden)]
     pub fn has_mount_at(&self, path: &str) -> bool {
         let path = std::path::Path::new(path);
         self.mounts
@@ -165,7 +157,6 @@ impl ContainerSpec {
     }
 
     /// The project's volumes for the `VOLUME` paths of an agent's image.
-    #[doc(hidden)]
     pub fn image_volumes(&self, agent: &str, paths: impl IntoIterator<Item = String>) -> Vec<Mount> {
         BTreeSet::from_iter(paths)
             .iter()
@@ -177,7 +168,6 @@ impl ContainerSpec {
             .collect()
     }
 
-    #[doc(hidden)]
     pub fn has_exclusive_mount(&self) -> bool {
         self.mounts.iter().any(|one| one.exclusive)
     }
@@ -188,19 +178,16 @@ impl ContainerSpec {
     }
 
     /// Whether it must run on its project's engine.
-    #[doc(hidden)]
     pub fn needs_home(&self) -> bool {
         !self.aliases.is_empty() || self.has_volumes()
     }
 
     /// The ports of the machine that only one container can have, each with whether it is a UDP port.
-    #[doc(hidden)]
     pub fn host_ports(&self) -> impl Iterator<Item = (u16, bool)> {
         let fixed = self.publish.iter().filter(|one| one.host_port > 0);
         fixed.map(|one| (one.host_port, one.udp))
     }
 
-    #[doc(hidden)]
     pub fn needed_grants(&self) -> BTreeSet<Grant> {
         let replaces_files =
             self.files.is_some() || !self.secrets.keys().all(|path| is_default_secret_path(path));
@@ -293,16 +280,13 @@ impl ContainerSpec {
 }
 
 /// Why an agent with a fixed host port cannot be scaled.
-#[doc(hidden)]
 pub const ONE_REPLICA: &str = "an agent that publishes a fixed `host_port` can have only one replica: remove the port, and expose the agent on the gateway";
 
 /// Why an agent with an unnamed volume cannot be scaled.
-#[doc(hidden)]
 pub const ONE_WRITER: &str = "an agent with an unnamed volume, such as a `VOLUME` of its image, can have only one replica: mount a named volume there if replicas can share the files, or a tmpfs if they need not be kept";
 
 impl AgentSpec {
     /// The value of [`SERVICE_LABEL`] on its containers.
-    #[doc(hidden)]
     pub fn service_id(&self) -> Option<String> {
         // FNV-1a. A collision could only confuse two specs of the same agent.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
@@ -318,7 +302,6 @@ impl AgentSpec {
     }
 
     /// Whether its old and new containers cannot run at the same time.
-    #[doc(hidden)]
     pub fn has_host_port(&self) -> bool {
         self.container
             .as_ref()
@@ -326,7 +309,6 @@ impl AgentSpec {
     }
 
     /// Whether each of its containers takes over the address of the one before. Proxies such as nginx resolve a name only once.
-    #[doc(hidden)]
     pub fn keeps_address(&self) -> bool {
         self.container.as_ref().is_some_and(|one| !one.aliases.is_empty())
             && (self.replicas, self.kind, self.handover) == (1, AgentKind::Service, Handover::Cold)
@@ -342,7 +324,6 @@ impl AgentSpec {
 
 impl PoolSpec {
     /// The name of the agent that has this image pool to itself.
-    #[doc(hidden)]
     pub fn service_agent(&self) -> Option<&str> {
         Some(self.labels.get(SERVICE_LABEL)?.split_once(':')?.0)
     }
@@ -350,7 +331,6 @@ impl PoolSpec {
 
 impl Container {
     /// The service that goes with [`Self::reserved_image`].
-    #[doc(hidden)]
     pub fn reserved_service(&self) -> Option<&str> {
         self.reserved_image()?;
         self.labels.engine.get(SERVICE_LABEL)

@@ -9,17 +9,14 @@ use crate::model::HostName;
 use crate::model::{Name, Timestamp, encoding::named::named};
 
 /// The maximum number of hosts that have a certificate or an order.
-#[doc(hidden)]
 pub const MAX_CERTIFICATES: usize = 1000;
 
 /// The system secret that holds the ACME account.
-#[doc(hidden)]
 pub const ACME_ACCOUNT: &str = "acme-account";
 
 /// The stored state of one host's certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default)]
-#[doc(hidden)]
 pub struct HostCertificate {
     /// The latest certificate. A failed order leaves it in place.
     pub issued: Option<Arc<IssuedCertificate>>,
@@ -100,7 +97,6 @@ pub enum CertificateState {
 
 /// The gateway's own names, for which it gets certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct GatewayHosts {
     /// The host of `gateway.url`, if it is a DNS name.
     pub url: Option<HostName>,

@@ -9,9 +9,7 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-#[doc(hidden)]
 pub use self::certificate::GatewayHosts;
-#[doc(hidden)]
 pub use self::certificate::{ACME_ACCOUNT, HostCertificate, MAX_CERTIFICATES};
 pub use self::{
     certificate::{AcmeChallenge, CertificateState, IssuedCertificate, OrderFailure},
@@ -182,7 +180,6 @@ fn is_header_name(name: &str) -> bool {
 
 impl AgentSpec {
     /// The spec without a signature that runners of version 0.2 could not decode. Only the gateway verifies signatures.
-    #[doc(hidden)]
     pub fn for_runner(mut self: Arc<Self>) -> Arc<Self> {
         let signature = self.expose.as_ref().and_then(|expose| expose.signature.as_ref());
         if signature.is_some_and(WebhookSignature::needs_v3)
@@ -199,7 +196,6 @@ impl AgentSpec {
     }
 
     /// The host names in `expose.hosts`.
-    #[doc(hidden)]
     pub fn hosts(&self) -> &[HostName] {
         self.expose.as_ref().map_or(&[], |expose| &expose.hosts)
     }
@@ -211,13 +207,11 @@ impl AgentSpec {
     }
 
     /// Whether the gateway turns calls into requests to its keys.
-    #[doc(hidden)]
     pub fn exposes_keys(&self) -> bool {
         self.exposed_as() == Some(ExposeProtocol::Keys)
     }
 
     /// Whether a process is ready only once the gateway can connect to it. An agent that exposes keys need not listen.
-    #[doc(hidden)]
     pub fn must_listen(&self) -> bool {
         self.takes_gateway_calls() && !self.exposes_keys()
     }
@@ -341,7 +335,6 @@ impl GatewayPolicy {
     }
 
     /// Whether an agent may have this host name.
-    #[doc(hidden)]
     pub fn allows_host(&self, host: &HostName) -> bool {
         self.hosts.iter().flatten().any(|pattern| pattern.matches(host))
     }
@@ -393,7 +386,6 @@ impl GatewayAddress {
     }
 
     /// The URL of another host of the gateway, without a trailing slash.
-    #[doc(hidden)]
     pub fn origin_of(&self, host: &str) -> String {
         let port = &self.authority[self.host().len()..];
         format!("{}://{host}{port}", self.scheme())

@@ -59,7 +59,6 @@ impl Address {
     }
 
     /// The name of the agent, inbox or topic in it, whose prefix decides the namespace.
-    #[doc(hidden)]
     pub fn owner(&self) -> Option<&str> {
         match self {
             Self::Agent(name) | Self::Replica(name, _) | Self::Key(name, _) | Self::Inbox(name) => {

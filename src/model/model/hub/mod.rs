@@ -8,21 +8,18 @@
 
 mod address;
 mod call;
-mod deprecated;
 mod jetstream;
 mod keys;
 mod mailbox;
 mod message;
 mod output;
 mod policy;
-#[doc(hidden)]
 pub mod request;
 mod retry;
 mod rules;
 mod shapes;
 mod topic;
 
-pub use self::deprecated::*;
 pub use self::{
     address::*, call::*, jetstream::*, keys::*, mailbox::*, message::*, output::*, policy::*, retry::*,
     rules::*, shapes::*, topic::*,

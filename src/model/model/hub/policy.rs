@@ -34,7 +34,6 @@ pub enum AddressPattern {
 }
 
 impl AddressPattern {
-    #[doc(hidden)]
     pub fn matches(&self, address: &Address) -> bool {
         match (self, address) {
             (

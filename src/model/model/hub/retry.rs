@@ -41,7 +41,6 @@ impl Default for RetryPolicy {
 
 impl RetryPolicy {
     /// The delay after so many failed attempts.
-    #[doc(hidden)]
     pub fn delay(&self, attempts: u32) -> Duration {
         let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
         let seconds = self.first_delay_seconds.saturating_mul(factor);

@@ -23,7 +23,6 @@ pub struct NamePattern(SmolStr);
 
 impl NamePattern {
     /// The pattern as text.
-    #[doc(hidden)]
     pub fn as_str(&self) -> &str {
         &self.0
     }

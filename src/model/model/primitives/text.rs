@@ -84,7 +84,6 @@ pub fn sanitize(text: &str, most: usize) -> String {
 }
 
 /// A size with its unit, such as `1.5 GiB`. Stored rejections are built with this, so a change needs a new cluster version.
-#[doc(hidden)]
 pub fn byte_size(count: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;
@@ -110,7 +109,6 @@ pub const LAST_WORDS: &str = "; its last words: ";
 pub const NOT_SAVED: &str = "its state directory was not saved: ";
 
 /// Ends the reason of the event that reports a cancelled restore.
-#[doc(hidden)]
 pub const NOT_RESTORED: &str = "was not restored, because its volumes have writes that are in no save";
 
 /// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
@@ -222,12 +220,6 @@ pub fn read_text(reader: impl Read) -> io::Result<String> {
         )));
     }
     written(bytes).map_err(io::Error::other)
-}
-
-/// The former name of [`sanitize`].
-#[deprecated(note = "use `model::text::sanitize`")]
-pub fn foreign(text: &str, most: usize) -> String {
-    sanitize(text, most)
 }
 
 #[cfg(test)]

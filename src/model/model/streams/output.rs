@@ -4,7 +4,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-#[doc(hidden)]
 pub use super::output_start::OutputStart;
 use crate::model::{PlacementId, ReplicaId, Timestamp};
 

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use crate::model::{OutputLine, OutputQuery, OutputSource};
 
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct OutputStart {
     /// All records with a greater number are selected.
     pub after: u64,

@@ -29,7 +29,6 @@ pub enum StreamService {
 
 /// The resource usage of a placement's processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ProcessUsage {
     pub cpu_time_millis: u64,
     pub memory_bytes: u64,
@@ -42,7 +41,6 @@ impl StreamService {
     }
 
     /// Whether it carries a call to a program. Such a stream may finish after its session has closed.
-    #[doc(hidden)]
     pub fn is_call(self) -> bool {
         self.is_proxied() || matches!(self, Self::Gateway(_))
     }

@@ -85,7 +85,6 @@ fn remove(path: &Path) {
 }
 
 /// Removes the unpacked bundles from the data directory of a stopped runner, which downloads them again when it needs them. Blocks.
-#[doc(hidden)]
 pub fn remove_bundles(data: &Path) {
     remove(&data.join(AGENTS_DIR).join(BUNDLES_DIR));
 }

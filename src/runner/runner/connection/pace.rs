@@ -47,7 +47,6 @@ pub fn next_heartbeat() -> Duration {
 ///
 /// A runner cannot tell a frozen manager from one with a long queue of handshakes. If it gave up its place in that queue, it would
 /// start again at the end of another, and the work that was done for it would be lost.
-#[doc(hidden)]
 pub async fn dial_hedged<T, E, F>(
     current: &str,
     all: &[String],

@@ -108,7 +108,6 @@ impl Sources {
 
     /// Like [`Self::load`], and also returns the values that the layers set. A default that the file spells out is left out: the
     /// packaged files list all defaults, which would otherwise override every setting of the cluster.
-    #[doc(hidden)]
     pub fn load_with_layers<T: Layered>(self) -> Result<(T, LocalLayers), ConfigError> {
         let layers = self.read::<T>()?;
         let mut settings = layers.settings.clone();
@@ -169,7 +168,6 @@ impl Sources {
 
 /// The values that a process's file, environment and flags set.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct LocalLayers(Vec<Setting>);
 
 impl LocalLayers {

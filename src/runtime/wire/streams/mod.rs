@@ -245,7 +245,6 @@ impl Mux {
     }
 
     /// Resets the streams that were marked with [`Stream::mark_expendable`].
-    #[doc(hidden)]
     pub fn reset_expendable(&self) {
         let mut woken = Vec::new();
         self.shared

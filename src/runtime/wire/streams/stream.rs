@@ -43,13 +43,11 @@ impl Stream {
     }
 
     /// Makes a tracker wait until this stream is dropped.
-    #[doc(hidden)]
     pub fn track(&mut self, token: TaskTrackerToken) {
         self._tracked = Some(token);
     }
 
     /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
-    #[doc(hidden)]
     pub fn mark_expendable(&self) {
         let mark = |flow: &mut Flow| {
             flow.expendable = true;
@@ -60,7 +58,6 @@ impl Stream {
     }
 
     /// Replaces [`Limits::stream_idle`](super::Limits::stream_idle) for this end of the stream.
-    #[doc(hidden)]
     pub fn set_idle_limit(&self, limit: Duration) {
         let set = |flow: &mut Flow| {
             flow.idle_limit = Some(limit);
@@ -71,7 +68,6 @@ impl Stream {
 
     /// Ends about two minutes after both directions have closed. A relay that is blocked on its other side neither reads nor writes
     /// this stream, so it would not notice that its caller has left.
-    #[doc(hidden)]
     pub fn abandoned(&self) -> impl Future<Output = ()> + use<> {
         let (shared, id) = (self.shared.clone(), self.id);
         async move {

@@ -186,7 +186,6 @@ impl Ca {
         self.issue_manager_at(id, hosts, SystemTime::now())
     }
 
-    #[doc(hidden)]
     pub fn issue_manager_at(
         &self,
         id: u64,
@@ -234,7 +233,6 @@ impl Ca {
         self.sign_runner_at(csr_pem, container_id, SystemTime::now())
     }
 
-    #[doc(hidden)]
     pub fn sign_runner_at(&self, csr_pem: &str, id: &str, now: SystemTime) -> Result<String, SecurityError> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         if id.is_empty() || id.len() > 64 || !id.bytes().all(plain) {

@@ -196,7 +196,6 @@ impl Leaf {
     }
 
     /// Whether the CA with this fingerprint signed the certificate, or preceded the one that did.
-    #[doc(hidden)]
     pub fn descends_from(&self, ca: crate::security::Fingerprint) -> bool {
         self.chain
             .iter()

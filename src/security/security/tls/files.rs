@@ -15,7 +15,6 @@ use crate::security::SecurityError;
 
 /// A certificate chain and its key, and the PEM files that they were read from.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CertificateFiles {
     paths: [PathBuf; 2],
     current: ArcSwap<CertifiedKey>,

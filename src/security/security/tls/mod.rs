@@ -64,14 +64,12 @@ pub fn out_of_date(error: &io::Error) -> bool {
 }
 
 /// Whether a handshake failed because the other side's certificate was not accepted.
-#[doc(hidden)]
 pub fn is_untrusted(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(cause, Some(Error::InvalidCertificate(_)))
 }
 
 /// Whether the other side ended a connection because it does not trust the CA of this side's certificate.
-#[doc(hidden)]
 pub fn is_unknown_to_peer(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(
@@ -84,7 +82,6 @@ pub fn is_unknown_to_peer(error: &io::Error) -> bool {
 }
 
 /// A server for clients outside the cluster.
-#[doc(hidden)]
 pub fn outside_server(certificate: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, SecurityError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(OUTSIDE)?

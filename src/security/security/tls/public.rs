@@ -20,7 +20,6 @@ use crate::{
 };
 
 /// A new private key, and a request to certify it for one host.
-#[doc(hidden)]
 pub struct HostKey {
     pub pem: Zeroizing<String>,
     /// The certificate signing request, in DER.
@@ -59,13 +58,11 @@ impl HostKey {
 }
 
 /// A chain and its private key, both in PEM, as a TLS server presents them.
-#[doc(hidden)]
 pub fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, SecurityError> {
     Leaf::from_pem(chain, key)?.certified()
 }
 
 /// The TLS settings of a client that trusts the system's root certificates, and those in `extra` (PEM). Blocks.
-#[doc(hidden)]
 pub fn public_client(extra: Option<&str>) -> Result<Arc<ClientConfig>, SecurityError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(root_certificates::load());

@@ -18,7 +18,6 @@ pub fn dry_run(state: &State, command: &Command, agent: AgentId) -> Result<Arc<S
 }
 
 /// Like [`dry_run`], for a token with this scope.
-#[doc(hidden)]
 pub fn dry_run_in(
     state: &State,
     scope: &Scope,

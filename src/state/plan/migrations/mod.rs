@@ -1,6 +1,5 @@
 //! Chooses which replicas of agents to move next, and to which containers, for drains, rollouts, preemptions, rebalances and selectors.
 
-#[doc(hidden)]
 pub mod departure;
 pub(super) mod drain;
 #[cfg(test)]

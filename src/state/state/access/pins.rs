@@ -71,14 +71,12 @@ impl State {
     }
 
     /// Whether runners with expired certificates may return without an operator.
-    #[doc(hidden)]
     pub fn readmits_by_key(&self) -> bool {
         self.is_v4()
             && matches!(self.settings.values.get(READMIT_SETTING), Some(Some(value)) if value == "auto")
     }
 
     /// Whether a runner process is the last one that was admitted for a container, or directly succeeds it.
-    #[doc(hidden)]
     pub fn is_latest_start(&self, container: &Container, boot: u64, start: &IncarnationClaim) -> bool {
         let starts = &container.starts;
         // The last process may have exited before it stored its number.

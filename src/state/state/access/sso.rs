@@ -182,25 +182,21 @@ impl State {
 
 impl State {
     /// A rule for single sign-on, by name.
-    #[doc(hidden)]
     pub fn sso_rule(&self, name: &Name) -> Option<&Arc<SsoRule>> {
         self.sso_rules.get(name)
     }
 
     /// All rules for single sign-on, sorted by name.
-    #[doc(hidden)]
     pub fn sso_rules(&self) -> impl Iterator<Item = &Arc<SsoRule>> {
         self.sso_rules.values()
     }
 
     /// The recorded keys of an issuer.
-    #[doc(hidden)]
     pub fn issuer_keys(&self, issuer: &str) -> Option<&Arc<IssuerKeys>> {
         self.issuer_keys.get(issuer)
     }
 
     /// Whether [`SsoCommand::DeleteExpiredTokens`] would delete a token at this time.
-    #[doc(hidden)]
     pub fn has_expired_sign_ins(&self, now: Timestamp) -> bool {
         self.tokens.values().any(|token| is_expired_sign_in(token, now))
     }

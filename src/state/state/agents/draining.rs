@@ -15,7 +15,6 @@ use crate::{
 
 impl State {
     /// How many seconds a placement may drain when it is stopped. With 0, it only gets its stop grace.
-    #[doc(hidden)]
     pub fn drain_seconds(&self, placement: &Placement) -> u64 {
         let replica = placement.replica;
         let agent = self.agent(replica.agent);
@@ -59,13 +58,11 @@ impl State {
     }
 
     /// Whether a replica's process takes no new work.
-    #[doc(hidden)]
     pub fn is_draining(&self, replica: ReplicaId) -> bool {
         self.is_v3() && self.active(replica).is_some_and(|one| one.leaving)
     }
 
     /// Whether a placement's process has messages that it has not settled.
-    #[doc(hidden)]
     pub fn holds_messages(&self, placement: &Placement) -> bool {
         let replica = placement.replica;
         let ids = [MailboxId::Replica(replica), MailboxId::Agent(replica.agent)];
@@ -86,7 +83,6 @@ impl State {
     }
 
     /// Whether a placement that has a successor may still take calls, call other agents and send messages.
-    #[doc(hidden)]
     pub fn serves_beside_successor(&self, placement: &Placement) -> bool {
         self.is_v3()
             && placement.role == PlacementRole::Outgoing

@@ -74,7 +74,6 @@ impl State {
     }
 
     /// Whether a runner may restart a job: the placement should still run, and that restart has been counted.
-    #[doc(hidden)]
     pub fn allows_attempt(&self, placement: &Placement, restarts: u32) -> bool {
         self.shall_run(placement) && !placement.is_terminal() && placement.restarts >= restarts
     }
@@ -142,7 +141,6 @@ impl State {
     ///
     /// In a ready container the placement's own report is better, because it follows the job's last output. It also follows the
     /// last save, so a job with files waits for it for as long as the placement exists.
-    #[doc(hidden)]
     pub fn is_urgent_result(&self, container: ContainerId, report: &PlacementReport) -> bool {
         let Some(placement) = self.placements.get(&report.placement) else {
             return self.is_late_result(container, report);

@@ -11,7 +11,6 @@ use crate::{
 
 /// Identifies the containers that share one machine's memory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum MemoryGroup {
     /// The containers on an engine, and the worker that offers it.
     Engine(EngineId),
@@ -77,7 +76,6 @@ impl SharedMemory {
 
 impl State {
     /// The group with which a container shares its memory, if any.
-    #[doc(hidden)]
     pub fn memory_group(&self, container: ContainerId) -> Option<&MemoryGroup> {
         self.index
             .shared_memory

@@ -98,7 +98,6 @@ impl State {
     }
 
     /// The chunks of a replica's unfinished saves.
-    #[doc(hidden)]
     pub fn staged_chunks(&self, replica: ReplicaId) -> &[Blob] {
         self.chunks.get(&(replica, STAGED)).map_or(&[], |chunks| chunks)
     }

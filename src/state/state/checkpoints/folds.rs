@@ -37,7 +37,6 @@ pub struct DueFold {
 
 impl State {
     /// The next fold of each replica that needs one.
-    #[doc(hidden)]
     pub fn due_folds(&self, now: Timestamp, quota: u64) -> Vec<DueFold> {
         let is_short = self.blob_bytes() > quota / 5 * 4;
         self.saves
@@ -92,7 +91,6 @@ impl State {
     }
 
     /// The segments that a fold replaces, unless it is no longer needed.
-    #[doc(hidden)]
     pub fn segments_to_fold(&self, replica: ReplicaId, through: Revision) -> Option<Vec<Segment>> {
         let chain = self
             .saves

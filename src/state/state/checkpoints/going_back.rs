@@ -104,7 +104,6 @@ impl State {
     }
 
     /// Whether the directory of the active placement is already recorded as open.
-    #[doc(hidden)]
     pub fn is_directory_open(&self, replica: ReplicaId, restore: Option<u64>) -> bool {
         let used = self.directory_use(replica);
         used.open_in == self.active(replica).map(|one| one.container)
@@ -159,13 +158,11 @@ impl State {
     }
 
     /// The last time that a replica went back.
-    #[doc(hidden)]
     pub fn went_back(&self, replica: ReplicaId) -> Option<WentBack> {
         self.directory_use(replica).went_back
     }
 
     /// The replicas that went back in the last hour, except for stateless ones and those with `sync`.
-    #[doc(hidden)]
     pub fn recently_went_back(&self, now: Timestamp) -> impl Iterator<Item = (ReplicaId, WentBack)> {
         let all = self
             .directories

@@ -219,7 +219,6 @@ impl State {
     }
 
     /// Whether any replica has a history to give up.
-    #[doc(hidden)]
     pub fn has_spare_history(&self) -> bool {
         self.saves.keys().any(|replica| self.history_bytes(*replica) > 0)
     }
@@ -263,7 +262,6 @@ impl State {
 
     /// Whether a quota is short, and a history can make room in it. Keys, configs and checkpoints are admitted in place of a history,
     /// but do not give it up themselves.
-    #[doc(hidden)]
     pub fn must_trim_history(&self, quota: u64) -> bool {
         self.short_of_room(quota)
             .any(|replica| self.history_bytes(replica) > 0)

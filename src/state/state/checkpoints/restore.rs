@@ -36,7 +36,6 @@ impl State {
     ///
     /// # Errors
     /// `Missing`, with the nearest checkpoints.
-    #[doc(hidden)]
     pub fn find_save(
         &self,
         replica: ReplicaId,
@@ -124,7 +123,6 @@ impl State {
 
     /// The checkpoint from which a runner starts the replica. `restored_from` makes it overwrite the volumes, and is cleared once a
     /// process has started, because the volumes may then have writes that are in no save.
-    #[doc(hidden)]
     pub fn starting_checkpoint(&self, replica: ReplicaId) -> Option<Checkpoint> {
         let mut latest = self.checkpoint(replica)?;
         if !self.has_fresh_restore(replica) {

@@ -66,7 +66,6 @@ impl State {
     }
 
     /// The earlier generation whose last checkpoint this is, if it is kept for a rollback.
-    #[doc(hidden)]
     pub fn kept_for(&self, replica: ReplicaId, version: Revision) -> Option<Generation> {
         let point = self.points_of(replica.agent).iter().find(|point| {
             let has_ended = self.active(replica).is_none_or(|one| one.epoch >= point.revision);
@@ -87,7 +86,6 @@ impl State {
     }
 
     /// The version of the checkpoint that a rollback or a restore has chosen for the replica's next start.
-    #[doc(hidden)]
     pub fn pending_restore(&self, replica: ReplicaId) -> Option<Revision> {
         self.restores.get(&replica).copied()
     }

@@ -145,7 +145,6 @@ impl State {
     ///
     /// # Errors
     /// `Refused` for a fenced writer, `Busy` if the save does not follow the latest one, and `Quota`.
-    #[doc(hidden)]
     pub fn check_save(&self, save: &NewSave, bytes: u64, quota: u64) -> Result<(), Rejection> {
         if !planted!(StaleDeltaAccepted) {
             self.may_save(save.replica, Some(save.writer))?;
@@ -160,7 +159,6 @@ impl State {
 
     /// The quota for a save that adds `bytes`. Deleting files is the way out of a full quota, so a save that shrinks its directory
     /// by more may exceed it. The excess is bounded, because a runner could misreport the size.
-    #[doc(hidden)]
     pub fn quota_for_save(&self, save: &NewSave, bytes: u64, quota: u64) -> u64 {
         let latest = self.checkpoint(save.replica);
         let freed = latest.map_or(0, |one| one.blob.bytes.saturating_sub(save.link.save.bytes));
@@ -172,7 +170,6 @@ impl State {
     }
 
     /// Whether a delta can follow the latest checkpoint. If not, the runner sends all files, which also replaces lost data.
-    #[doc(hidden)]
     pub fn takes_delta(&self, replica: ReplicaId) -> bool {
         let chain = self
             .checkpoint(replica)
@@ -330,7 +327,6 @@ impl State {
 
     /// The segments of an incremental save. One that was replaced stays readable until it is folded, so that a client can list the
     /// checkpoints of a busy replica and then download the latest one.
-    #[doc(hidden)]
     pub fn save_segments(&self, replica: ReplicaId, version: Revision) -> Option<Vec<Segment>> {
         let chains = &self.saves.get(&replica)?.chains;
         let has_replaced = |chain: &&Arc<Chain>| {

@@ -101,7 +101,6 @@ impl State {
     }
 
     /// The policy with which a placement saves its files at its end, if its successor's spec may keep more of them.
-    #[doc(hidden)]
     pub fn carried_files(&self, placement: &Placement) -> Option<FilesPolicy> {
         let (next, own) = (
             &self.agents.get(&placement.replica.agent)?.spec,
@@ -167,7 +166,6 @@ impl State {
     }
 
     /// The replicas whose newest files exist only in one container, each with the cause and that container.
-    #[doc(hidden)]
     pub fn unsaved_replicas(&self) -> BTreeMap<ReplicaId, (&str, ContainerId)> {
         let tied = self
             .unsaved
@@ -184,7 +182,6 @@ impl State {
     }
 
     /// Tells a runner what to do with a directory that was written under `epoch`, on top of checkpoint `base`.
-    #[doc(hidden)]
     pub fn directory_status(
         &self,
         replica: ReplicaId,

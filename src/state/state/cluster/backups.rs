@@ -70,7 +70,6 @@ impl State {
         self.backups = Arc::default();
     }
 
-    #[doc(hidden)]
     pub fn backups(&self) -> &BackupRecords {
         &self.backups
     }

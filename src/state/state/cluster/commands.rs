@@ -156,13 +156,11 @@ impl State {
     }
 
     /// Whether the rules of cluster version 3 apply; see [`Self::is_v2`].
-    #[doc(hidden)]
     pub fn is_v3(&self) -> bool {
         self.cluster_version >= 3
     }
 
     /// Whether the rules of cluster version 4 apply; see [`Self::is_v2`].
-    #[doc(hidden)]
     pub fn is_v4(&self) -> bool {
         self.cluster_version >= 4
     }

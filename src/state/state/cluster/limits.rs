@@ -13,7 +13,6 @@ const WARN_AT: f64 = 0.8;
 
 /// A limit at which writes are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Limit {
     BlobQuota,
     Bundles,
@@ -149,7 +148,6 @@ impl<'a> Owner<'a> {
 
 /// One object's usage of one limit.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct LimitUsage<'a> {
     pub limit: Limit,
     owner: Owner<'a>,
@@ -202,7 +200,6 @@ impl LimitUsage<'_> {
 
 impl State {
     /// The usage of every limit, given `blobs.quota`. This scans the replicas with checkpoints, the agents with keys, and all mailboxes.
-    #[doc(hidden)]
     pub fn limit_usage(&self, quota: u64) -> impl Iterator<Item = LimitUsage<'_>> {
         let cluster = [
             Owner::Cluster.uses(Limit::BlobQuota, self.blob_bytes(), quota),
@@ -261,7 +258,6 @@ impl State {
     }
 
     /// The usage of a namespace's quotas, and of its shares of the limits that are at least half used.
-    #[doc(hidden)]
     pub fn namespace_limits<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = LimitUsage<'a>> {
         let owner = move |what| Owner::Namespace(&namespace.name, what);
         let quotas = self.quota_usage(namespace).into_iter();

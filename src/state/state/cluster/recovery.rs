@@ -96,13 +96,11 @@ impl State {
     }
 
     /// Adds a token to a state that is being restored, and that no manager has loaded yet.
-    #[doc(hidden)]
     pub fn add_token_at_restore(&mut self, token: &crate::model::Token) {
         self.insert_token(token);
     }
 
     /// Whether this cluster was made by a recovery or a restore.
-    #[doc(hidden)]
     pub fn was_recovered(&self) -> bool {
         self.recovered > 0
     }

@@ -83,17 +83,14 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    #[doc(hidden)]
     pub fn settings(&self) -> &Arc<ClusterSettings> {
         &self.settings
     }
 
-    #[doc(hidden)]
     pub fn system_secret(&self, name: &str) -> Option<&Arc<Secret>> {
         self.system_secrets.get(name)
     }
 
-    #[doc(hidden)]
     pub fn system_secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
         self.system_secrets.values()
     }

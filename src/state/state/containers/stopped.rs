@@ -11,7 +11,6 @@ use crate::{
 impl State {
     /// When a stopped container's record is due to be forgotten. A worker stays, because its engine may still run containers.
     /// So does a machine that can return by its key: the tokens of `setup` and `join` are those that may add an engine.
-    #[doc(hidden)]
     pub fn forgotten_at(&self, container: &Container, after: Duration) -> Option<Timestamp> {
         let at = container.forgotten_at(after);
         let is_expected_back = container.may_add_engine && self.readmits_by_key();

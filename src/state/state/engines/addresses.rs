@@ -46,7 +46,6 @@ impl State {
 
     /// Whether another container of the same agent may have this one's address, or a port that it publishes. The engine itself
     /// reports a conflict with anything else.
-    #[doc(hidden)]
     pub fn waits_for_port(&self, pool: &Pool, number: u64) -> bool {
         let Some((container, member)) = pool.container.as_ref().zip(pool.members.get(&number)) else {
             return false;
@@ -66,7 +65,6 @@ impl State {
     }
 
     /// Whether a container is created and can start as soon as its predecessor is removed.
-    #[doc(hidden)]
     pub fn is_prepared(&self, pool: &Pool, number: u64) -> bool {
         let member = pool.members.get(&number);
         // On an engine that is gone it must fail like any other, or its project could never move.

@@ -190,7 +190,6 @@ impl State {
             .filter(|pool| pool.spec.is_for_image() && !pool.deleted)
     }
 
-    #[doc(hidden)]
     pub fn image_pool(&self, key: &str) -> Option<&Arc<Pool>> {
         let wanted = (split_image_key(key), service_of_key(key));
         self.image_pools().find(|pool| {
@@ -203,7 +202,6 @@ impl State {
     }
 
     /// The uploaded image of a pool, from the spec of its agent.
-    #[doc(hidden)]
     pub fn uploaded_image(&self, pool: &Pool) -> Option<&crate::model::UploadedImage> {
         let users = self.index.image_users.get(&pool.spec.image_key())?;
         self.agent(*users.get_min()?)?.spec.image_upload.as_deref()
@@ -230,7 +228,6 @@ impl State {
     }
 
     /// Whether a pool belongs to earlier `container` settings, so that no new replica will use it.
-    #[doc(hidden)]
     pub fn is_earlier_service(&self, pool: &Pool) -> bool {
         pool.container.is_some() && !self.index.image_users.contains_key(&pool.spec.image_key())
     }

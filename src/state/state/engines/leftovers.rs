@@ -18,7 +18,6 @@ impl State {
     }
 
     /// Whether the container with this name on an engine is a former one of the pool, and can be removed without a loss.
-    #[doc(hidden)]
     pub fn is_leftover(&self, pool: &Pool, name: &str) -> bool {
         // Its engine may have been removed and added again, with agents or their files in it all the while.
         let is_unused = self

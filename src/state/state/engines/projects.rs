@@ -33,7 +33,6 @@ impl State {
     }
 
     /// The engine of a pool's project, if its containers must run there and it has been chosen.
-    #[doc(hidden)]
     pub fn project_home(&self, pool: &Pool) -> Option<&ProjectHome> {
         self.images.projects.get(&self.colocated(pool)?.project)
     }
@@ -44,7 +43,6 @@ impl State {
     }
 
     /// Whether a project has a container on this engine that is not being removed.
-    #[doc(hidden)]
     pub fn has_project_on(&self, project: &Name, engine: EngineId) -> bool {
         let mut members = self.project_pools(project).flat_map(|pool| pool.members.values());
         members.any(|member| member.engine == engine && !member.leaving)
@@ -119,7 +117,6 @@ impl State {
     }
 
     /// The engine for a new container of a project's pool, or why it must wait. It is `None` if any engine will do.
-    #[doc(hidden)]
     pub fn project_engine(&self, pool: &Pool) -> Option<Result<EngineId, String>> {
         let (container, project) = self.colocated(pool).map(|one| (one, &one.project))?;
         if let Some(required) = self.required_engine(pool, project) {
@@ -214,7 +211,6 @@ impl State {
     }
 
     /// Whether a new container needs a `ClaimVolumes` step if its image has volumes.
-    #[doc(hidden)]
     pub fn may_need_volume_claim(&self, pool: &Pool, number: u64) -> bool {
         let home = self.project_home(pool).filter(|home| home.has_volumes);
         let claimed = home

@@ -34,7 +34,6 @@ impl State {
     }
 
     /// Whether a pool's container has the newest files of a waiting replica.
-    #[doc(hidden)]
     pub fn has_awaited_files(&self, id: ContainerId) -> bool {
         self.pending().any(|(replica, _)| {
             self.pool_container_with_files(replica)
@@ -43,7 +42,6 @@ impl State {
     }
 
     /// Whether an empty container is not spare, because a replica will return to its files there.
-    #[doc(hidden)]
     pub fn expects_replica(&self, id: ContainerId) -> bool {
         self.pending().any(|(replica, agent)| {
             self.pool_container_with_files(replica)
@@ -52,7 +50,6 @@ impl State {
         })
     }
 
-    #[doc(hidden)]
     pub fn engine_responds(&self, id: EngineId) -> bool {
         self.engine(id)
             .is_some_and(|engine| engine.state == EngineState::Connected)
@@ -62,7 +59,6 @@ impl State {
     }
 
     /// Whether a pool could replace a container of a failed engine on another one.
-    #[doc(hidden)]
     pub fn can_leave_engine(&self, pool: &Pool) -> bool {
         self.usable_engines(pool).next().is_some()
             && self.project_home(pool).is_none_or(|home| !home.has_volumes)

@@ -30,7 +30,6 @@ fn is_coming(record: &Option<&Container>) -> bool {
 
 impl State {
     /// The engines with these names that are still watched, or all engines if there is no name.
-    #[doc(hidden)]
     pub fn engines_named<'a>(&'a self, names: &'a [Name]) -> impl Iterator<Item = &'a Arc<Engine>> {
         let all = names.is_empty().then(|| self.engines()).into_iter().flatten();
         all.chain(names.iter().filter_map(|name| self.find_engine(name)))
@@ -133,7 +132,6 @@ impl State {
     }
 
     /// The engines on which a pool should add a container to spread replicas.
-    #[doc(hidden)]
     pub fn uncovered_engines(&self, pool: &Pool) -> Vec<EngineId> {
         let width = self.spread_width(pool);
         if width < 2 {
@@ -150,7 +148,6 @@ impl State {
     }
 
     /// The containers that a pool keeps even when they are empty, because it would add them again to spread replicas.
-    #[doc(hidden)]
     pub fn kept_for_spread(&self, pool: &Pool) -> BTreeSet<ContainerId> {
         let width = self.spread_width(pool);
         if width < 2 {

@@ -238,7 +238,6 @@ impl State {
     }
 
     /// The network, the volumes and the address of a pool's new container.
-    #[doc(hidden)]
     pub fn project_site(&self, pool: &Pool, number: u64) -> ProjectSite<'_> {
         let agents = pool
             .container

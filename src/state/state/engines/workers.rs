@@ -31,7 +31,6 @@ fn is_on(container: &Container, engine: EngineId) -> bool {
 
 impl State {
     /// Checks that a runner process may add an engine, and returns its record.
-    #[doc(hidden)]
     pub fn authorize_engine_offer(
         &self,
         runner: ContainerId,
@@ -143,20 +142,17 @@ impl State {
     }
 
     /// The engine that a runner offers.
-    #[doc(hidden)]
     pub fn engine_of_worker(&self, runner: ContainerId) -> Option<&Arc<Engine>> {
         self.container(runner).filter(|one| one.may_add_engine)?;
         self.engines().find(|engine| engine.runner == Some(runner))
     }
 
     /// The worker that offers an engine.
-    #[doc(hidden)]
     pub fn worker_of(&self, engine: EngineId) -> Option<&Arc<Container>> {
         self.container(self.engine(engine)?.runner?)
     }
 
     /// Why an engine gets no new containers, as the rest of a sentence that starts with the engine.
-    #[doc(hidden)]
     pub fn engine_obstacle(&self, engine: &Engine) -> Option<&'static str> {
         // A worker's heartbeats show that its machine has died long before a call to its engine times out.
         let worker = engine
@@ -174,7 +170,6 @@ impl State {
     }
 
     /// Whether an operator has drained an engine's worker. The drain of a runner that restarts does not count.
-    #[doc(hidden)]
     pub fn is_worker_drained(&self, engine: EngineId) -> bool {
         let drain = self.worker_of(engine).and_then(|worker| worker.drain.as_ref());
         drain.is_some_and(|drain| !drain.by_runner)

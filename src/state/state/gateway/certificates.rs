@@ -83,7 +83,6 @@ impl State {
         }
     }
 
-    #[doc(hidden)]
     pub fn has_room_for_certificate(&self) -> bool {
         self.certificates.len() < MAX_CERTIFICATES
     }
@@ -96,19 +95,16 @@ impl State {
 }
 
 impl State {
-    #[doc(hidden)]
     pub fn certificate(&self, host: &str) -> Option<&Arc<HostCertificate>> {
         self.certificates.get(host)
     }
 
     /// The records of all hosts, including those that are no longer declared.
-    #[doc(hidden)]
     pub fn certificates(&self) -> impl Iterator<Item = (&HostName, &Arc<HostCertificate>)> {
         self.certificates.iter()
     }
 
     /// The hosts that need a certificate, each with its agent: the gateway's own first, then custom hosts, then `NAME.DOMAIN`.
-    #[doc(hidden)]
     pub fn declared_hosts(&self, own: &crate::model::GatewayHosts) -> Vec<(HostName, Option<&Name>)> {
         let of_gateway = own.url.iter().chain(&own.domain).map(|host| (host.clone(), None));
         let domain = own.domain.as_ref().map(HostName::as_str);

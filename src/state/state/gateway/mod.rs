@@ -75,7 +75,6 @@ impl State {
     }
 
     /// Names a host of an agent that is not served because it was withdrawn from the agent's namespace.
-    #[doc(hidden)]
     pub fn withdrawn_host_problem(&self, agent: &Agent) -> Option<String> {
         let mut hosts = agent.spec.hosts().iter();
         let host = hosts.find(|host| !agent.granted_hosts().any(|one| one == *host))?;
@@ -108,20 +107,17 @@ impl State {
     }
 
     /// The agent that has this host in `expose.hosts`, if the policy allows the host.
-    #[doc(hidden)]
     pub fn agent_of_host(&self, host: &str) -> Option<&Arc<Agent>> {
         let (host, id) = self.index.hosts.get_key_value(host)?;
         self.agent(*id).filter(|_| self.gateway.policy.allows_host(host))
     }
 
     /// The exposed agent for which this host is `NAME.DOMAIN`. It takes precedence over an agent's `expose.hosts`.
-    #[doc(hidden)]
     pub fn agent_below(&self, host: &str, domain: Option<&str>) -> Option<&Arc<Agent>> {
         self.exposed_agent(host.strip_suffix(domain?)?.strip_suffix('.')?)
     }
 
     /// Whether a host has a certificate or is in a spec, even if it is no longer served.
-    #[doc(hidden)]
     pub fn knows_host(&self, host: &str) -> bool {
         self.certificates.contains_key(host) || self.index.hosts.contains_key(host)
     }

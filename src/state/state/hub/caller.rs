@@ -116,7 +116,6 @@ impl ResolvedCaller {
     }
 
     /// The remedy for a name that the caller cannot reach because an admin has withdrawn its prefix.
-    #[doc(hidden)]
     pub fn lost_reach(&self, name: &str) -> Option<String> {
         let (own, other) = (name_prefix(&self.spec.as_ref()?.name), name_prefix(name));
         self.withdrawn.contains(&NamespaceGrant::reach(name)).then(|| {

@@ -195,7 +195,6 @@ impl Mailbox {
     }
 
     /// The messages that an earlier version of this mailbox did not have in this form.
-    #[doc(hidden)]
     pub fn messages_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Arc<Message>> {
         use imbl::ordmap::DiffItem;
         earlier.letters.diff(&self.letters).filter_map(|item| match item {

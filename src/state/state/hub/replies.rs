@@ -210,7 +210,6 @@ impl State {
     }
 
     /// The reply to a sender's request, or its failure, while it is kept.
-    #[doc(hidden)]
     pub fn request_outcome(&self, sender: Sender, request: u64) -> Option<Result<Arc<Message>, HubError>> {
         let stored = self.reply_to(sender, request)?;
         let Some(failure) = stored
@@ -241,14 +240,12 @@ impl State {
 
 impl State {
     /// Whether a request to one of an agent's keys is waiting or being handled, or is newer than this state.
-    #[doc(hidden)]
     pub fn is_request_open(&self, agent: crate::model::AgentId, number: u64) -> bool {
         let mailbox = self.mailbox(&MailboxId::Agent(agent));
         number > self.hub.last_number || mailbox.is_some_and(|one| one.letter(number).is_some())
     }
 
     /// A request that a process holds in this attempt, and how often it has been delivered.
-    #[doc(hidden)]
     pub fn held_request(
         &self,
         who: &ResolvedCaller,

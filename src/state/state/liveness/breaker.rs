@@ -112,7 +112,6 @@ impl State {
     }
 
     /// Whether an open breaker stops failover entirely. Otherwise it only slows it down.
-    #[doc(hidden)]
     pub fn breaker_holds(&self) -> bool {
         !self.is_v3() || self.liveness.windows.mass.hold
     }

@@ -14,7 +14,6 @@ use crate::{
 
 /// The tables of [`State`] that an older release had.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Import {
     pub revision: Revision,
     pub term: u64,
@@ -42,7 +41,6 @@ pub struct Import {
 
 impl State {
     /// The state with these objects, trusting the CA with this fingerprint. [`State::check`] says whether it is sound.
-    #[doc(hidden)]
     pub fn import(from: Import, ca: [u8; 32]) -> Self {
         let mut state = Self {
             revision: from.revision,

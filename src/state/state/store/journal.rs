@@ -36,7 +36,6 @@ struct Recent {
 impl State {
     /// The placements of a container that were added, removed or changed after `revision`, including those whose agent has
     /// another desired state or whose replica has other checkpoints. An id may be repeated. `None` if they are not all known.
-    #[doc(hidden)]
     pub fn placements_changed_after(
         &self,
         container: ContainerId,

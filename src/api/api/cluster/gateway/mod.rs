@@ -53,7 +53,6 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 
 /// This manager's gateway.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct GatewayStatus {
     pub listening: Arc<ArcSwap<Listening>>,
     pub traffic: Arc<Traffic>,

@@ -60,7 +60,6 @@ named!(
 
 impl Commit {
     /// Whether it sets a timer that managers before cluster version 3 cannot evaluate.
-    #[doc(hidden)]
     pub fn has_v3_timer(&self) -> bool {
         let mut rules = self.set_timers.iter().flat_map(|timer| &timer.repeat);
         rules.any(|rule| rule.needs_v3())

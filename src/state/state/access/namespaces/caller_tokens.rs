@@ -32,7 +32,6 @@ pub(super) fn is_caller(token: &Token) -> bool {
 
 impl State {
     /// Whether a scope may list and revoke a token.
-    #[doc(hidden)]
     pub fn shows_token(&self, scope: &Scope, token: &Token) -> bool {
         scope.is_cluster()
             || is_caller(token) && scope.covers(&token.name) && foreign_pattern(token).is_none()

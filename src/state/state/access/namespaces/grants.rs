@@ -28,7 +28,6 @@ const USER_WITHDRAWN: &str = "its user was withdrawn from its namespace";
 
 /// A value of an agent or an inbox that the settings of its namespace do not allow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Excess {
     /// The agent's name, or `inbox:NAME`.
     pub object: String,
@@ -106,7 +105,6 @@ impl State {
     }
 
     /// An agent's spec as it is in effect: without the withdrawn reach, hosts and priority.
-    #[doc(hidden)]
     pub fn granted_spec(&self, agent: &Agent) -> Arc<AgentSpec> {
         if agent.withdrawn.is_empty() {
             return agent.spec.clone();
@@ -129,7 +127,6 @@ impl State {
     }
 
     /// The values of a namespace's agents and inboxes that its settings do not allow, by name.
-    #[doc(hidden)]
     pub fn excesses(&self, namespace: &Namespace) -> Vec<Excess> {
         let mut all = Vec::new();
         for (_, id) in owned(&self.index.agent_names, &namespace.name, None) {

@@ -159,7 +159,6 @@ impl State {
     }
 
     /// The namespace that owns the agent, secret, config, inbox or topic with this name, if it exists.
-    #[doc(hidden)]
     pub fn namespace_of(&self, name: &str) -> Option<&Arc<Namespace>> {
         if self.namespaces.is_empty() {
             return None;

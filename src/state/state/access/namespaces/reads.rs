@@ -19,7 +19,6 @@ use crate::{
 
 /// The objects of one kind that have a namespace's prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Captured {
     pub count: u64,
     /// The first names, in order.
@@ -28,7 +27,6 @@ pub struct Captured {
 
 /// The objects that a namespace owns, or would own if it were created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Captures {
     pub agents: Captured,
     pub secrets: Captured,
@@ -66,26 +64,22 @@ fn in_scope<'a, V: Clone>(
 
 impl State {
     /// A namespace by name.
-    #[doc(hidden)]
     pub fn namespace(&self, name: &str) -> Option<&Arc<Namespace>> {
         self.namespaces.get(name)
     }
 
     /// All namespaces, by name.
-    #[doc(hidden)]
     pub fn namespaces(&self) -> impl Iterator<Item = &Arc<Namespace>> {
         self.namespaces.values()
     }
 
     /// The usage of a namespace; zero if it does not exist.
-    #[doc(hidden)]
     pub fn namespace_usage(&self, name: &str) -> NamespaceUsage {
         let held = self.index.namespaces.get(name);
         held.map(|held| self.usage_in(held)).unwrap_or_default()
     }
 
     /// The objects with a namespace's prefix, whether or not it exists, with at most `listed` names of each kind.
-    #[doc(hidden)]
     pub fn captures(&self, name: &NamespaceName, listed: usize) -> Captures {
         let inboxes = self.inboxes_of(name).filter_map(|(id, _)| match id {
             MailboxId::Inbox(name) => Some(name.as_str()),
@@ -112,14 +106,12 @@ impl State {
     }
 
     /// Like [`Self::find_agent`], but an agent outside the scope is not found.
-    #[doc(hidden)]
     pub fn find_agent_in(&self, scope: &Scope, name_or_id: &str) -> Option<&Arc<Agent>> {
         self.find_agent(name_or_id)
             .filter(|agent| scope.covers(&agent.spec.name))
     }
 
     /// Like [`Self::agents`], within a scope.
-    #[doc(hidden)]
     pub fn agents_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -129,7 +121,6 @@ impl State {
     }
 
     /// Like [`Self::exposed_agents`], within a scope.
-    #[doc(hidden)]
     pub fn exposed_agents_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -139,7 +130,6 @@ impl State {
     }
 
     /// Like [`Self::configs`], within a scope.
-    #[doc(hidden)]
     pub fn configs_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -149,7 +139,6 @@ impl State {
     }
 
     /// Like [`Self::secrets`], within a scope.
-    #[doc(hidden)]
     pub fn secrets_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -159,7 +148,6 @@ impl State {
     }
 
     /// Like [`Self::mailboxes`], within a scope.
-    #[doc(hidden)]
     pub fn mailboxes_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -179,7 +167,6 @@ impl State {
     }
 
     /// Like [`Self::subscriptions`], but only those of the scope's agents and inboxes.
-    #[doc(hidden)]
     pub fn subscriptions_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -204,7 +191,6 @@ impl State {
     }
 
     /// Like [`Self::dead_letters`], within a scope.
-    #[doc(hidden)]
     pub fn dead_letters_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -223,14 +209,12 @@ impl State {
     }
 
     /// The number of dead letters in a scope's namespaces.
-    #[doc(hidden)]
     pub fn count_dead_letters_in(&self, scope: &Scope) -> u64 {
         let all = self.holdings_in(scope);
         all.map(|held| held.dead_letters.len() as u64).sum()
     }
 
     /// Like [`Self::events`], but only those of the scope's agents and inboxes.
-    #[doc(hidden)]
     pub fn events_in(&self, scope: &Scope, after: Option<EventId>) -> Result<Vector<Arc<Event>>, EventId> {
         if scope.is_cluster() {
             return self.events(after);
@@ -248,7 +232,6 @@ impl State {
     }
 
     /// Like [`Self::migrations`], within a scope.
-    #[doc(hidden)]
     pub fn migrations_in<'a>(
         &'a self,
         scope: &'a Scope,
@@ -267,7 +250,6 @@ impl State {
     }
 
     /// The number of a scope's replicas in each state, in the order of [`AgentState::ALL`].
-    #[doc(hidden)]
     pub fn replicas_by_state_in(&self, scope: &Scope) -> [(AgentState, usize); AgentState::ALL.len()] {
         if scope.is_cluster() {
             return AgentState::ALL.map(|state| (state, self.by_state().replicas(state)));

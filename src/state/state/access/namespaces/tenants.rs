@@ -35,7 +35,6 @@ impl State {
     }
 
     /// Whether a selector of a namespace may require a replica to move.
-    #[doc(hidden)]
     pub fn has_namespace_selectors(&self) -> bool {
         self.namespaces_with_selector().next().is_some()
     }
@@ -49,7 +48,6 @@ impl State {
     }
 
     /// The first term of a namespace's selector that a container does not meet.
-    #[doc(hidden)]
     pub fn excluding_term<'a>(&self, namespace: &'a Namespace, container: &Container) -> Option<&'a str> {
         self.failing_term(namespace, container.reserved_image().is_some(), |key| {
             container.fact(key)
@@ -128,7 +126,6 @@ impl State {
     }
 
     /// Whether a scope may learn of a container. The name and the image of a pool's container can reveal its agents.
-    #[doc(hidden)]
     pub fn shows_container(&self, scope: &Scope, container: &Container) -> bool {
         if scope.is_cluster() {
             return true;

@@ -60,14 +60,12 @@ impl State {
     }
 
     /// Whether a bundle exists, and a scope may deploy and download it.
-    #[doc(hidden)]
     pub fn shows_bundle(&self, scope: &Scope, id: BundleId) -> bool {
         self.bundle(id)
             .is_some_and(|bundle| self.known_bytes(scope, id) >= bundle.bytes)
     }
 
     /// Like [`Self::upload_offset`], but only the bytes that the scope has sent count.
-    #[doc(hidden)]
     pub fn upload_offset_in(&self, scope: &Scope, id: BundleId, bytes: u64) -> u64 {
         self.upload_offset(id, bytes).min(self.known_bytes(scope, id))
     }
@@ -102,7 +100,6 @@ impl State {
     ///
     /// # Errors
     /// `Quota`, if none has.
-    #[doc(hidden)]
     pub fn payer_of_upload(
         &self,
         scope: &Scope,

@@ -354,15 +354,3 @@ impl State {
         }
     }
 }
-
-/// The former name of [`FeasibilityChecker`].
-#[deprecated(note = "use `state::fit::FeasibilityChecker`")]
-pub use self::FeasibilityChecker as Applicant;
-
-/// The former name of [`TopologyCounts`].
-#[deprecated(note = "use `state::fit::TopologyCounts`")]
-pub use self::TopologyCounts as Company;
-
-/// The former name of [`FilterFailure`].
-#[deprecated(note = "use `state::fit::FilterFailure`")]
-pub use self::FilterFailure as Why;

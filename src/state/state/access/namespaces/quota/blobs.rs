@@ -104,7 +104,6 @@ impl State {
     ///
     /// # Errors
     /// `Quota`.
-    #[doc(hidden)]
     pub fn room_without_quota(&self, name: &str, bytes: u64, quota: u64) -> Result<(), Rejection> {
         match self.blob_quota_of(name) {
             Some(_) => Ok(()),
@@ -119,7 +118,6 @@ impl State {
     }
 
     /// Whether a save that adds `bytes` makes its directory smaller by at least as much.
-    #[doc(hidden)]
     pub fn shrinks_directory(&self, save: &NewSave, bytes: u64) -> bool {
         let latest = self.checkpoint(save.replica);
         latest.map_or(0, |one| one.blob.bytes.saturating_sub(save.link.save.bytes)) >= bytes
@@ -132,7 +130,6 @@ impl State {
     ///
     /// # Errors
     /// `Quota`.
-    #[doc(hidden)]
     pub fn room_for_save(
         &self,
         replica: ReplicaId,

@@ -42,7 +42,6 @@ fn quotas_of(namespace: &Namespace) -> [Quota; 6] {
 
 impl State {
     /// The name, the usage and the limit of each quota of a namespace.
-    #[doc(hidden)]
     pub fn quota_usage(&self, namespace: &Namespace) -> [(&'static str, u64, Option<u64>); 6] {
         let usage = self.namespace_usage(namespace.name.as_str());
         quotas_of(namespace).map(|(field, limit, of)| (field, of(&usage), limit))

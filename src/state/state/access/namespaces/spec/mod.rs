@@ -83,7 +83,6 @@ impl State {
     ///
     /// # Errors
     /// `Forbidden`, if an admin has given the agent a secret, a user or a privilege that its namespace may not use.
-    #[doc(hidden)]
     pub fn check_exec(&self, scope: &Scope, spec: &AgentSpec) -> Verdict {
         let Some(namespace) = self.namespace_of(&spec.name).filter(|_| !scope.is_cluster()) else {
             return Ok(());
