@@ -207,7 +207,7 @@ def target_of(file: Path) -> tuple[str, str]:
     """Returns the package of a source file, and cargo's option for the test program that contains it."""
     folder = next(folder for folder in file.parents if (folder / "Cargo.toml").exists())
     first, *rest = file.relative_to(folder).parts
-    if first == "tests":
+    if first == "tests" and folder.parent != ROOT / "src":
         option = f"--test={rest[0].removesuffix('.rs')}"
     elif folder.parent == ROOT / "tests":
         option = f"--test={folder.name}"

@@ -1,9 +1,13 @@
 //! What fuzzing found, and a short run of it: seeds, and seeds with a few bytes changed.
 //!
-//! The same entry points as in `fuzz/`, without coverage, so that they run with the other tests. An input
+//! The same entry points as in `tests/fuzz/`, without coverage, so that they run with the other tests. An input
 //! that once broke something stays in [`FOUND`].
 
-use quorate::{api, config, consensus, probe, session, wire};
+use quorate_api as api;
+use quorate_consensus as consensus;
+use quorate_manager::session;
+use quorate_runtime::{config, wire};
+use quorate_security::probe;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// Changed seeds for each target.
@@ -93,10 +97,10 @@ fn changed(random: &mut StdRng, seeds: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "not a test: it writes fuzz/corpus"]
+#[ignore = "not a test: it writes tests/fuzz/corpus"]
 fn seeds_are_written_for_fuzzing() {
     for (name, _, seeds) in targets() {
-        let dir = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
+        let dir = format!("{}/tests/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
         std::fs::create_dir_all(&dir).unwrap();
         for (number, seed) in seeds.iter().enumerate() {
             std::fs::write(format!("{dir}/seed-{number}"), seed).unwrap();

@@ -7,7 +7,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{Entry, EntryPayload, LogId, Vote};
-use quorate::consensus::log_store::LogStore;
+use quorate_consensus::log_store::LogStore;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -296,7 +296,7 @@ mod tests {
         };
         assert_eq!(ends(&undamaged).validity, Validity::Invalid);
         let ours = Events {
-            alarming: vec!["node 1: thread panicked at src/node/mod.rs".to_owned()],
+            alarming: vec!["node 1: thread panicked at src/quorate/node/mod.rs".to_owned()],
             planned: vec!["damage-log-bits"],
             ..events()
         };

@@ -1,7 +1,7 @@
 //! The local API, as the keyed agents of the workloads call it.
 
 use anyhow::{Result, bail};
-use quorate::model::hub::{MessageView, ReceivedMessages};
+use quorate_model::hub::{MessageView, ReceivedMessages};
 use serde_json::{Value, json};
 
 use crate::beat;
@@ -15,7 +15,7 @@ pub(crate) struct LocalApi {
 impl LocalApi {
     /// Runs an agent's main function on one thread. The agent's spec must have `local_api = "loopback"`.
     pub(crate) fn run(main: impl AsyncFnOnce(&Self) -> Result<()>) -> Result<()> {
-        quorate::security::install_crypto();
+        quorate_security::install_crypto();
         let api = Self {
             http: reqwest::Client::builder().no_proxy().build()?,
             url: beat::own("QUORATE_API_URL")?,

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{SigSet, Signal};
-use quorate::model::digest::Digest;
+use quorate_model::digest::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::beat;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
-use quorate::model::hub::{MAX_INLINE_BYTES, MAX_LOGGED_STATE_BYTES, MessageView};
+use quorate_model::hub::{MAX_INLINE_BYTES, MAX_LOGGED_STATE_BYTES, MessageView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use quorate_cli::cli::{self, CliCommand, Global};
+use quorate_cli::{self as cli, CliCommand, Global};
 use quorate_runtime::machine;
-use quorate_security::security;
+use quorate_security as security;
 
 /// The commands that only the full program has.
 const SERVER_COMMANDS: [&[&str]; 9] = [

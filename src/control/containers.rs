@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{
         command::{ClusterCommand, Precondition},
-        control::fixture::SingleNode,
+        fixture::SingleNode,
         model::{READMIT_SETTING, SettingChange},
     };
 

@@ -98,7 +98,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::engine::fake::{Answer, FakeEngine};
+    use crate::fake::{Answer, FakeEngine};
 
     const VOLUME: &str = "GET /volumes/data";
     const MARKER: &str = "GET /volumes/quorate-seeding.data";

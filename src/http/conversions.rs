@@ -1,12 +1,12 @@
 //! Converts the errors of commands, consensus and engines to error responses.
 
 use crate::{
+    Code, Problem,
     command::Rejection,
     errors::{
         consensus::{MembershipError, ProposeError, ReadError},
         engine::EngineCallError,
     },
-    http::{Code, Problem},
     model::{Name, ObjectKind, Revision, SpecError},
 };
 

@@ -7,9 +7,9 @@ use super::model::{
     EngineId, EngineState, EngineUrl, Finding, Found, JoinToken, JoinTokenId, Labels, ManagerId, Met, Name,
     Resources, Revision, ScanCount, ScanId, ScanPlan, ScanState, Timestamp, Token, TokenId,
 };
-pub use crate::{
+pub use quorate_model::{
+    ObjectKind as Kind,
     command::{ConfigCommand, IdempotencyKey, Outcome, Precondition, Rejection, Reply},
-    model::ObjectKind as Kind,
 };
 
 #[derive(Deserialize)]

@@ -3,15 +3,13 @@
 use std::{io, sync::Arc};
 
 use super::{apply, invalid, model as old};
-use crate::{
-    model::{
-        Adoption, Agent, AgentSpec, Breaker, Capabilities, CapacityBounds, Config, Container,
-        ContainerLabels, ContainerState, Engine, Finding, IncarnationRecord, JoinBounds, JoinToken, Labels,
-        ManagerId, MassSilence, Member, OWN_PREFIX, PeerInfo, Placement, PlacementId, PlacementRole, Replica,
-        ReplicaId, Resources, Scan, Timestamp, Token,
-    },
-    state::Import,
+use quorate_model::{
+    Adoption, Agent, AgentSpec, Breaker, Capabilities, CapacityBounds, Config, Container, ContainerLabels,
+    ContainerState, Engine, Finding, IncarnationRecord, JoinBounds, JoinToken, Labels, ManagerId,
+    MassSilence, Member, OWN_PREFIX, PeerInfo, Placement, PlacementId, PlacementRole, Replica, ReplicaId,
+    Resources, Scan, Timestamp, Token,
 };
+use quorate_state::Import;
 
 /// Builds `$new` from the fields of `$old` that have not changed, and the fields after the semicolon.
 macro_rules! carry {

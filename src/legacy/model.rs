@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc};
 use serde::Deserialize;
 
 pub use super::labels::{Labels, Selector};
-use crate::model as today;
-pub use crate::model::{
+use quorate_model as today;
+pub use quorate_model::{
     AgentId, AgentState, ContainerId, ContainerState, Desired, DisconnectPolicy, EngineId, EngineRef,
     EngineState, Event, EventId, EventType, FindingKind, HealthStatus, JoinRole, JoinTokenId, ManagerId,
     Name, Networks, ObservedState, RestartPolicy, Revision, Role, ScanCount, ScanId, ScanPlan, ScanState,

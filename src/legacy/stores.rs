@@ -24,10 +24,8 @@ use super::{
     invalid,
     model::{ManagerId, Member},
 };
-use crate::{
-    consensus::log_store::{LogDisk, OpenError, SledDisk},
-    model::error_chain,
-};
+use quorate_consensus::log_store::{LogDisk, OpenError, SledDisk};
+use quorate_model::error_chain;
 
 const SNAPSHOT_START: &[u8] = b"QRSNAPSH\x06\0\0\0";
 const SNAPSHOT_HEAD: usize = 24;

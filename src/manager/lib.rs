@@ -4,7 +4,6 @@
 //!
 //! | module | purpose | may import from this crate |
 //! |---|---|---|
-//! | `legacy` | reads the data directories of release `0d13ebb`, with that release's state machine | |
 //! | `blobs` | replicated file storage for data that is too large for the log | |
 //! | `saves` | batches, folds and exports the saves of state directories | `blobs` |
 //! | `backups` | streams the cluster's data, and makes backups on a schedule | `blobs` |
@@ -27,19 +26,18 @@ pub mod blobs;
 pub mod cache;
 pub mod gateway;
 pub mod hub;
-pub mod legacy;
 pub mod oidc;
 mod problems;
 pub mod saves;
 pub mod session;
 
 use quorate_archive::{backup_store, save_format};
-use quorate_consensus::{consensus, peers};
-use quorate_control::control;
-use quorate_http::http;
-use quorate_model::{command, model};
+use quorate_consensus::{self as consensus, peers};
+use quorate_control as control;
+use quorate_http as http;
+use quorate_model::{self as model, command};
 use quorate_runtime::{
     backoff, config, destinations, dns, otlp, rate_limit, root_certificates, task, telemetry, wire,
 };
-use quorate_security::{admission, security};
-use quorate_state::{plan, state};
+use quorate_security::{self as security, admission};
+use quorate_state::{self as state, plan};

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     Blob, BlobId, BlobIdError, Revision, SpecError, Timestamp,
     agents::spec_validation::{bounded, line, rule},
     encoding::{named::named, schema::text_schema},
@@ -117,7 +117,7 @@ impl Bundles {
     }
 }
 
-impl crate::model::AgentSpec {
+impl crate::AgentSpec {
     pub fn has_writable_code(&self) -> bool {
         self.bundles.as_ref().is_some_and(|bundles| bundles.writable)
     }
@@ -126,7 +126,7 @@ impl crate::model::AgentSpec {
         self.bundles.as_ref().map_or(&[], |bundles| &bundles.kept_files)
     }
 
-    pub(in crate::model) fn check_kept_files(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_kept_files(&self) -> Result<(), SpecError> {
         let paths = self.kept_files();
         bounded("bundles.kept_files", paths.len(), MAX_KEPT_FILES)?;
         paths.iter().try_for_each(|path| Bundles::check_kept_file(path))?;

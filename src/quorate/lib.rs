@@ -56,31 +56,31 @@
 //! # Crates
 //!
 //! Each layer is a crate in a folder of `src`: `src/state` holds `quorate-state`. These crates are internal. This one re-exports
-//! their modules, and its paths are the supported API.
+//! [`client`] and [`model`] for programs that call a cluster.
 //!
-//! | crate | purpose | modules | depends on |
-//! |---|---|---|---|
-//! | tracing | the `tracing` library, with the public module paths as log targets; every crate that logs uses it | | |
-//! | model | the objects of a cluster, and the commands that change them | [`failpoints`] [`injected_bugs`] [`model`] [`command`] | |
-//! | state | the replicated state machine and the planner | [`state`] [`plan`] | model |
-//! | runtime | what every process needs: configuration, logs, metrics, tasks, name resolution and framing | [`backoff`] [`rate_limit`] [`destinations`] [`machine`] [`task`] [`wire`] [`config`] [`telemetry`] [`otlp`] | model |
-//! | security | certificates, TLS, tokens, and what happens on a port before authentication | [`security`] [`admission`] [`probe`] | model, runtime |
-//! | archive | tar archives of bundles and state directories, and the stores of backups | [`backup_store`] [`archive`] | model, runtime, security |
-//! | http | generic HTTP serving and the reverse proxy | [`http`] | model |
-//! | client | the JSON types of the HTTP API, and its typed client | [`api_types`] [`client`] | model, state, runtime |
-//! | engine | the Docker Engine client | [`engine`] | model, runtime, security |
-//! | consensus | Raft, its storage, and the connections between managers | [`peers`] [`consensus`] | model, state, runtime |
-//! | control | the control loops that run on the leader | [`control`] | model, state, runtime, security, engine, consensus |
-//! | manager | the services of a manager: sessions, messages, blobs, the gateway, backups and the cache | [`legacy`] [`blobs`] [`backups`] [`hub`] [`cache`] [`session`] [`oidc`] [`gateway`] [`acme`] | model, state, runtime, security, archive, http, consensus, control |
-//! | api | the handlers of the HTTP API, and the dashboard | [`api`] | model, state, runtime, security, archive, http, client, engine, consensus, manager |
-//! | runner | the process that runs agents inside a container | [`runner`] | model, runtime, security, archive, http |
-//! | cli | the commands of the command line | [`cli`] | model, runtime, security, archive, client |
+//! | crate | purpose | depends on |
+//! |---|---|---|
+//! | model | the objects of a cluster, and the commands that change them | |
+//! | state | the replicated state machine and the planner | model |
+//! | runtime | what every process needs: configuration, logs, metrics, tasks, name resolution and framing | model |
+//! | security | certificates, TLS, tokens, and what happens on a port before authentication | model, runtime |
+//! | archive | tar archives of bundles and state directories, and the stores of backups | model, runtime, security |
+//! | http | generic HTTP serving and the reverse proxy | model |
+//! | client | the JSON types of the HTTP API, and its typed client | model, runtime |
+//! | engine | the Docker Engine client | model, runtime, security |
+//! | consensus | Raft, its storage, and the connections between managers | model, state, runtime |
+//! | control | the control loops that run on the leader | model, state, runtime, security, engine, consensus |
+//! | legacy | reads the data directories of the first release | model, state, security, consensus |
+//! | manager | the services of a manager: sessions, messages, blobs, the gateway, backups and the cache | model, state, runtime, security, archive, http, consensus, control |
+//! | api | the handlers of the HTTP API, and the dashboard | model, state, runtime, security, archive, http, client, engine, consensus, manager |
+//! | runner | the process that runs agents inside a container | model, runtime, security, archive, http |
+//! | cli | the commands of the command line | model, runtime, security, archive, client |
 //!
 //! Within a module, code is grouped by subject, and a subject has the same name in every layer: `agents`, `containers`, `engines`,
 //! `liveness`, `migrations`, `checkpoints`, `bundles`, `configs`, `cluster`, `access`, `hub`, `gateway` and `streams`.
 //! For example, a change to rollouts starts in `state::agents`, and its endpoint is in `api::agents`.
 //!
-//! Cargo enforces the dependencies between crates. The `lib.rs` of a crate with several modules lists the imports between them,
+//! Cargo enforces the dependencies between crates. The `lib.rs` of a crate with several layers lists the imports between them,
 //! and `tests/layout` checks that list. The modules of this crate assemble the programs:
 //!
 //! | module | purpose | may import from this crate |
@@ -92,25 +92,24 @@
 #![forbid(unsafe_code)]
 
 #[macro_use]
-extern crate quorate_model;
+pub extern crate quorate_model as model;
 
 pub mod dev;
 pub mod node;
 pub mod process;
 
-pub use quorate_api::api;
-pub use quorate_archive::{archive, backup_store};
-pub use quorate_cli::cli;
-pub use quorate_client::{api_types, client};
-pub use quorate_consensus::{consensus, peers};
-pub use quorate_control::control;
-pub use quorate_engine::engine;
-pub use quorate_http::http;
-use quorate_manager::saves;
-pub use quorate_manager::{acme, backups, blobs, cache, gateway, hub, legacy, oidc, session};
-pub use quorate_model::{command, failpoints, injected_bugs, model};
-pub use quorate_runner::runner;
-use quorate_runtime::dns;
-pub use quorate_runtime::{backoff, config, destinations, machine, otlp, rate_limit, task, telemetry, wire};
-pub use quorate_security::{admission, probe, security};
-pub use quorate_state::{plan, state};
+pub use quorate_client as client;
+
+use quorate_api as api;
+use quorate_archive::backup_store;
+use quorate_client::api_types;
+use quorate_consensus::{self as consensus, peers};
+use quorate_control as control;
+use quorate_engine as engine;
+use quorate_legacy as legacy;
+use quorate_manager::{acme, backups, blobs, cache, gateway, hub, oidc, saves, session};
+use quorate_model::command;
+use quorate_runner as runner;
+use quorate_runtime::{backoff, config, destinations, dns, machine, otlp, task, telemetry, wire};
+use quorate_security::{self as security, admission, probe};
+use quorate_state as state;

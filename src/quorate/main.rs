@@ -6,16 +6,17 @@ use std::{ffi::OsStr, process::ExitCode};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate::{
-    cli::{self, CliCommand, Global},
     dev::{self, DevArgs, demo::DemoArgs},
-    failpoints, injected_bugs, machine,
     process::{
         self, ManagerArgs, RunnerArgs, end,
         example_agent::{self, ExampleAgentArgs},
     },
-    runner::{bridge, exec},
-    security,
 };
+use quorate_cli::{self as cli, CliCommand, Global};
+use quorate_model::{failpoints, injected_bugs};
+use quorate_runner::{bridge, exec};
+use quorate_runtime::machine;
+use quorate_security as security;
 
 /// A manager is one of many small allocations, freed on other threads; the C library's allocator spent
 /// a quarter of its time on them.

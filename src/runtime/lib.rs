@@ -32,4 +32,4 @@ pub mod task;
 pub mod telemetry;
 pub mod wire;
 
-use quorate_model::model;
+use quorate_model as model;

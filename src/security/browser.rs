@@ -144,7 +144,7 @@ impl FromStr for SignInCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::Ca;
+    use crate::Ca;
 
     fn keyring() -> Keyring {
         Keyring::of(&Ca::generate("test").unwrap()).unwrap()

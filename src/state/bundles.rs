@@ -6,12 +6,12 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
+    Decision, Index, State,
     command::{BundleCommand, Outcome, Rejection, Stored},
     model::{
         Agent, AgentId, AgentSpec, Bundle, BundleId, MAX_BUNDLE_BYTES, Scope, Timestamp,
         UNUSED_BUNDLE_RETENTION,
     },
-    state::{Decision, Index, State},
 };
 
 pub(super) const MAX_BUNDLES: usize = 100_000;
@@ -24,7 +24,7 @@ const COLLECTED_AT_ONCE: usize = 32;
 const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
 
 impl State {
-    pub(in crate::state) fn decide_bundle(&mut self, scope: &Scope, command: &BundleCommand) -> Decision {
+    pub(crate) fn decide_bundle(&mut self, scope: &Scope, command: &BundleCommand) -> Decision {
         match command {
             BundleCommand::Append {
                 id,
@@ -216,13 +216,13 @@ impl State {
     }
 
     /// Whether `total` bytes of blobs are within the quota, if necessary after an eviction.
-    pub(in crate::state) fn fits_quota(&self, total: u64, quota: u64) -> bool {
+    pub(crate) fn fits_quota(&self, total: u64, quota: u64) -> bool {
         let evictable = self.evictable_bundles(self.now).map(|id| self.bundle_weight(id));
         total <= quota || total - quota <= evictable.sum::<u64>()
     }
 
     /// Evicts bundles until the blobs are within the quota.
-    pub(in crate::state) fn evict_bundles_over(&mut self, quota: u64) {
+    pub(crate) fn evict_bundles_over(&mut self, quota: u64) {
         if self.blob_bytes() <= quota {
             return;
         }
@@ -235,7 +235,7 @@ impl State {
     }
 
     /// Records that the deploy for which a spec's bundles were uploaded has happened.
-    pub(in crate::state) fn mark_deployed(&mut self, spec: &AgentSpec) {
+    pub(crate) fn mark_deployed(&mut self, spec: &AgentSpec) {
         for id in spec.stored_bundle_ids() {
             if self.is_v3()
                 && let Some(bundle) = self.bundles.get_mut(&id)
@@ -258,7 +258,7 @@ impl State {
     }
 
     /// Checks that all bundles of a spec can be deployed.
-    pub(in crate::state) fn check_bundles(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_bundles(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let unusable = spec
             .stored_bundle_ids()
             .find(|id| self.usable_bundle(*id).is_none());
@@ -308,11 +308,11 @@ pub(super) fn pinned_by(agent: &Agent) -> impl Iterator<Item = BundleId> {
 }
 
 impl Index {
-    pub(in crate::state) fn pin_bundles(&mut self, agent: &Agent) {
+    pub(crate) fn pin_bundles(&mut self, agent: &Agent) {
         self.bundle_pins.extend(pinned_by(agent).map(|id| (id, agent.id)));
     }
 
-    pub(in crate::state) fn unpin_bundles(&mut self, agent: &Agent) {
+    pub(crate) fn unpin_bundles(&mut self, agent: &Agent) {
         for id in pinned_by(agent) {
             self.bundle_pins.remove(&(id, agent.id));
         }

@@ -2,11 +2,9 @@
 
 use std::{fs, path::PathBuf};
 
-use quorate::{
-    archive::{Attributes, Packer},
-    client::{Client, ClientError},
-    model::{Blob, BundleId, RolloutState, digest},
-};
+use quorate_archive::{Attributes, Packer};
+use quorate_client::{Client, ClientError};
+use quorate_model::{Blob, BundleId, RolloutState, digest};
 use rand::RngCore;
 use serde_json::json;
 

@@ -2,11 +2,9 @@
 
 use std::{fs, path::Path};
 
-use quorate::{
-    archive::Packer,
-    dev::docker::docker,
-    model::{BundleId, MAX_BUNDLE_BYTES, digest},
-};
+use quorate::dev::docker::docker;
+use quorate_archive::Packer;
+use quorate_model::{BundleId, MAX_BUNDLE_BYTES, digest};
 use serde_json::json;
 
 use crate::{stage::Stage, support::Cluster};

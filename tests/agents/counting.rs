@@ -2,10 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
-use quorate::{
-    client::types::{AgentView, MigrationView},
-    model::{AgentState, MigrationStep},
-};
+use quorate_client::types::{AgentView, MigrationView};
+use quorate_model::{AgentState, MigrationStep};
 use serde_json::{Value, json};
 
 use crate::stage::Stage;

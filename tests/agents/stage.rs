@@ -6,11 +6,9 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Client, types::AgentView},
-    dev::docker::{self, docker},
-    model::AgentState,
-};
+use quorate::dev::docker::{self, docker};
+use quorate_client::{Client, types::AgentView};
+use quorate_model::AgentState;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 

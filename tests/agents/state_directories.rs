@@ -5,7 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate::{client::Page, dev::docker::docker, model::AgentState};
+use quorate::dev::docker::docker;
+use quorate_client::Page;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

@@ -2,15 +2,13 @@
 
 use std::{process::Command, time::SystemTime};
 
-use quorate::{
-    client::{
-        Client, TrafficFilter,
-        types::{ActivityPoint, ClusterActivity},
-    },
-    model::{
-        Timestamp,
-        hub::{NackRequest, NewMessage, ReceiveRequest},
-    },
+use quorate_client::{
+    Client, TrafficFilter,
+    types::{ActivityPoint, ClusterActivity},
+};
+use quorate_model::{
+    Timestamp,
+    hub::{NackRequest, NewMessage, ReceiveRequest},
 };
 use serde_json::{Value, json};
 

@@ -11,10 +11,8 @@ use std::{
 
 use axum::{Json, Router, extract::Query, http::StatusCode, routing::post};
 use bytes::Bytes;
-use quorate::{
-    client::Client,
-    model::{BundleId, digest},
-};
+use quorate_client::Client;
+use quorate_model::{BundleId, digest};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;

@@ -1,6 +1,6 @@
 //! Configs: the value as it was, compare-and-swap, idempotency, watching.
 
-use quorate::client::{Condition, ConfigEvent, Page};
+use quorate_client::{Condition, ConfigEvent, Page};
 use tokio::time::timeout;
 
 use crate::manager::{Manager, PATIENCE};
@@ -192,7 +192,7 @@ async fn lists_go_on_from_page_to_page() {
 async fn a_watch_tells_what_is_and_what_becomes_and_resumes() {
     let manager = Manager::start().await;
     let client = manager.client();
-    let next = async |watch: &mut quorate::client::ConfigWatch| {
+    let next = async |watch: &mut quorate_client::ConfigWatch| {
         timeout(PATIENCE, watch.next())
             .await
             .expect("an event comes")

@@ -1,6 +1,6 @@
 //! Bad input: a clear 4xx, no panic, no effect.
 
-use quorate::client::Page;
+use quorate_client::Page;
 
 use crate::manager::Manager;
 

@@ -1,8 +1,5 @@
 //! The API of a real manager.
 
-// The bans of clippy.toml are for `state` and `plan`.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
-
 mod access;
 mod activity;
 mod ahead;

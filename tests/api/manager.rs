@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::client::Client;
+use quorate_client::Client;
 use tokio::time::timeout;
 
 use crate::support::{Cluster, setup::Setup};

@@ -7,7 +7,8 @@ use std::{
     process::{Command, Stdio},
 };
 
-use quorate::{api_types::CheckSet, telemetry::health};
+use quorate_client::api_types::CheckSet;
+use quorate_runtime::telemetry::health;
 
 use crate::support::{Cluster, runner::Runner, tools::installed};
 
@@ -89,7 +90,7 @@ async fn a_manager_shows_what_the_rules_ask_for_under_the_usual_names() {
             health::ALL.iter().any(|gauge| gauge.0 == name) && shown.contains(&format!("# TYPE {name} "));
         // This manager has no Redis.
         assert!(
-            is_shown || is_declared || name == quorate::telemetry::CACHE_CONNECTED,
+            is_shown || is_declared || name == quorate_runtime::telemetry::CACHE_CONNECTED,
             "{name}: {shown}"
         );
     }

@@ -1,12 +1,10 @@
 //! Containers, agents, engines and the cluster, as far as one manager without runners can show.
 
-use quorate::{
-    client::{
-        Condition, Page,
-        types::{ContainerRequest, CordonRequest, EngineRequest, LabelRequest},
-    },
-    model::{AgentSpec, AgentState, ContainerState, LabelSource, Resources, Timestamp},
+use quorate_client::{
+    Condition, Page,
+    types::{ContainerRequest, CordonRequest, EngineRequest, LabelRequest},
 };
+use quorate_model::{AgentSpec, AgentState, ContainerState, LabelSource, Resources, Timestamp};
 
 use crate::manager::Manager;
 

@@ -23,7 +23,7 @@ def has_fractions(value):
 
 
 def has_ascending_windows(body):
-    """As `LivenessTimeouts::problems` in `src/model/model/liveness/timeouts.rs` asks for it, beyond the bounds of each."""
+    """As `LivenessTimeouts::problems` in `src/model/liveness/timeouts.rs` asks for it, beyond the bounds of each."""
     suspect, lost, self_stop, fence = (body[f"{key}_millis"] for key in ("suspect", "lost", "self_stop", "fence"))
     return suspect < min(lost, self_stop) and lost <= fence and self_stop * 5 <= fence * 4
 

@@ -3,10 +3,8 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Client, ClientError, Condition, Page, types::AgentView},
-    model::{AgentSpec, AgentState, ContainerState},
-};
+use quorate_client::{Client, ClientError, Condition, Page, types::AgentView};
+use quorate_model::{AgentSpec, AgentState, ContainerState};
 
 use crate::support::{Cluster, runner::Runner};
 

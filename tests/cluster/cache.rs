@@ -3,13 +3,11 @@
 use std::collections::HashMap;
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{
-        Client, Page,
-        types::{InboxRequest, TokenRequest},
-    },
-    model::{AgentSpec, Role, hub::NewMessage},
+use quorate_client::{
+    Client, Page,
+    types::{InboxRequest, TokenRequest},
 };
+use quorate_model::{AgentSpec, Role, hub::NewMessage};
 
 use crate::support::{Cluster, redis::RedisServer, setup::Setup};
 

@@ -8,14 +8,12 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::{
-        Client, Condition, Page,
-        types::{ApproveRequest, ContainerView, ScanRequest, ScanView},
-    },
-    model::{ContainerState, FindingKind, ScanId, ScanState},
-    security::{Bundle, JoinToken},
+use quorate_client::{
+    Client, Condition, Page,
+    types::{ApproveRequest, ContainerView, ScanRequest, ScanView},
 };
+use quorate_model::{ContainerState, FindingKind, ScanId, ScanState};
+use quorate_security::{Bundle, JoinToken};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::{TcpListener, TcpStream, UnixStream},

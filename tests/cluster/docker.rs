@@ -11,14 +11,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use quorate::{
-    client::{
-        Client, EventFilter, Page,
-        types::{ContainerView, EngineRequest, EngineView, EventView},
-    },
-    dev::docker::{self, docker},
-    model::{ContainerState, EngineState, EventType},
+use quorate::dev::docker::{self, docker};
+use quorate_client::{
+    Client, EventFilter, Page,
+    types::{ContainerView, EngineRequest, EngineView, EventView},
 };
+use quorate_model::{ContainerState, EngineState, EventType};
 
 use crate::support::{
     Cluster, PATIENCE,

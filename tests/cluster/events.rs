@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::{Client, EventFilter, Page, types::EventView},
-    model::{EventId, EventType, ObjectKind},
-};
+use quorate_client::{Client, EventFilter, Page, types::EventView};
+use quorate_model::{EventId, EventType, ObjectKind};
 use tokio::time::timeout;
 
 use crate::support::Cluster;

@@ -2,7 +2,7 @@
 //! applied twice, and the cluster recovers.
 //!
 //! Each crash is of a real process under load, at a point that `FAILPOINTS` names; see
-//! [`quorate::failpoints`]. Afterwards the process is started again without it.
+//! [`quorate_model::failpoints`]. Afterwards the process is started again without it.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,8 @@ use std::{
 
 use futures::future::join_all;
 use nix::sys::signal::Signal;
-use quorate::{client::Condition, failpoints::POINTS};
+use quorate_client::Condition;
+use quorate_model::failpoints::POINTS;
 
 use crate::support::{
     Cluster, PATIENCE,

@@ -10,10 +10,8 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Condition, Page},
-    machine,
-};
+use quorate_client::{Condition, Page};
+use quorate_runtime::machine;
 use tokio::{io::AsyncReadExt, net::TcpStream, task::JoinSet};
 
 use crate::support::{

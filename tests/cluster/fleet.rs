@@ -6,14 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{
-    client::Page,
-    model::{
-        AgentState, ContainerId, Revision,
-        session::{FromManager, FromRunner},
-    },
-    security,
+use quorate_client::Page;
+use quorate_model::{
+    AgentState, ContainerId, Revision,
+    session::{FromManager, FromRunner},
 };
+use quorate_security as security;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

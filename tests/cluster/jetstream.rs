@@ -3,17 +3,15 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use data_encoding::BASE64;
-use quorate::{
-    client::{
-        Client, Page,
-        types::{DeadLettersRequest, InboxRequest},
-    },
-    model::{
-        Name,
-        hub::{
-            DeadReason, FIRST_IN_NATS, MailboxPolicy, MessagePriority, MessageView, NackRequest, NewMessage,
-            NewMessages, ReceiveRequest, SendAck, first_number_of,
-        },
+use quorate_client::{
+    Client, Page,
+    types::{DeadLettersRequest, InboxRequest},
+};
+use quorate_model::{
+    Name,
+    hub::{
+        DeadReason, FIRST_IN_NATS, MailboxPolicy, MessagePriority, MessageView, NackRequest, NewMessage,
+        NewMessages, ReceiveRequest, SendAck, first_number_of,
     },
 };
 use serde_json::json;

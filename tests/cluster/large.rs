@@ -5,10 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{
-    client::{Client, Condition},
-    model::AgentSpec,
-};
+use quorate_client::{Client, Condition};
+use quorate_model::AgentSpec;
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -5,10 +5,8 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Client, Condition, Page},
-    injected_bugs::{BUGS, VARIABLE},
-};
+use quorate_client::{Client, Condition, Page};
+use quorate_model::injected_bugs::{BUGS, VARIABLE};
 
 use crate::support::{
     Cluster, PATIENCE,

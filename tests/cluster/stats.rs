@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::types::{ContainerStats, SampleView},
-    model::Timestamp,
-};
+use quorate_client::types::{ContainerStats, SampleView};
+use quorate_model::Timestamp;
 
 use crate::support::{Cluster, runner::Runner};
 

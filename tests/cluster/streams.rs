@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{
-        ClientError,
-        types::{ContainerRequest, EchoView},
-    },
-    model::Labels,
+use quorate_client::{
+    ClientError,
+    types::{ContainerRequest, EchoView},
 };
+use quorate_model::Labels;
 use tokio::time::{sleep, timeout};
 
 use crate::support::{Cluster, PATIENCE, runner::Runner};

@@ -10,12 +10,9 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Client, EventFilter, Page, types::EventView},
-    injected_bugs::PLAYS,
-    model::{AgentSpec, AgentState},
-    process::end,
-};
+use quorate::process::end;
+use quorate_client::{Client, EventFilter, Page, types::EventView};
+use quorate_model::{AgentSpec, AgentState, injected_bugs::PLAYS};
 use tokio::{process::Command, task::JoinHandle, time::timeout};
 
 use crate::support::{

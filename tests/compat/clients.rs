@@ -5,7 +5,7 @@ mod released;
 
 use std::{fs, process::Output};
 
-use quorate::model::AgentSpec;
+use quorate_model::AgentSpec;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

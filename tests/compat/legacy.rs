@@ -8,13 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{
-    client::{Client, Condition, Page},
+use quorate_client::{Client, Condition, Page};
+use quorate_consensus::snapshot_store::SnapshotStore;
+use quorate_model::{
+    AgentState, ContainerState, Role,
     command::{Command as LogCommand, HubCommand, IdempotencyKey, Principal, Proposal, Rejection},
-    consensus::snapshot_store::SnapshotStore,
-    model::{AgentState, ContainerState, Role},
-    state::State,
 };
+use quorate_state::State;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -374,7 +374,7 @@ async fn the_converted_cluster_serves_old_tokens_and_runners() {
     // The members' addresses are part of the data, so runs of this test on one machine take turns.
     let turn = File::open(std::env::temp_dir()).unwrap();
     turn.lock().unwrap();
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let old = Old::unpack();
     let placed = old
         .upgrade(ALL, "new", 1)

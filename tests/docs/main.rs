@@ -105,7 +105,7 @@ fn every_link_between_pages_leads_somewhere() {
 #[test]
 fn pages_that_the_code_names_exist() {
     let root = reference::root();
-    let sources = ["src", "dashboard", "python/src", "config"].into_iter();
+    let sources = ["src", "python/src", "config"].into_iter();
     let mut named = 0;
     for source in sources.flat_map(|dir| files(&root.join(dir), &["rs", "js", "py", "toml", "yml"])) {
         let text = fs::read_to_string(&source).unwrap();

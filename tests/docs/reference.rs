@@ -4,7 +4,8 @@
 
 use std::{fs, mem, path::Path, process::Command};
 
-use quorate::{http::Code, telemetry};
+use quorate_http::Code;
+use quorate_runtime::telemetry;
 
 const UPDATE: &str = "QUORATE_GOLDEN=write cargo test --test docs";
 
@@ -219,7 +220,7 @@ fn the_overview_fits_on_a_screen_and_has_every_command_in_a_group() {
     let mut all = subcommands(&complete);
     grouped.sort_unstable();
     all.sort_unstable();
-    assert_eq!(grouped, all, "update src/cli/cli/args/overview.txt");
+    assert_eq!(grouped, all, "update src/cli/args/overview.txt");
 }
 
 #[test]

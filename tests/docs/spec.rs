@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use quorate::model::AgentSpec;
+use quorate_model::AgentSpec;
 use serde_json::{Value, json};
 use utoipa::{PartialSchema, ToSchema};
 

@@ -35,9 +35,9 @@ const LONGEST_TEST_FILE: usize = 550;
 /// A file of `src`.
 struct Source {
     path: PathBuf,
-    /// The folder of its crate: `src`, or a folder in it.
+    /// The folder of its crate, in `src`.
     crate_dir: PathBuf,
-    /// The module right below the crate's root.
+    /// Its layer: see [`layer`].
     module: String,
     text: String,
     /// Without comments and strings.
@@ -76,7 +76,7 @@ fn source(path: PathBuf) -> Source {
     let crate_dir = path.ancestors().find(|dir| dir.join("lib.rs").exists()).unwrap();
     let inside = path.strip_prefix(crate_dir).unwrap();
     let first = inside.components().next().unwrap().as_os_str();
-    let module = first.to_string_lossy().trim_end_matches(".rs").to_owned();
+    let module = layer(crate_dir, first.to_string_lossy().trim_end_matches(".rs"));
     Source {
         code: code_of(&text),
         path: path.strip_prefix(root()).unwrap().to_owned(),
@@ -84,6 +84,26 @@ fn source(path: PathBuf) -> Source {
         module,
         text,
     }
+}
+
+/// Returns the layer of a name right below a crate's root: the name itself if the table in `lib.rs` lists it, and otherwise
+/// the crate's name.
+fn layer(crate_dir: &Path, name: &str) -> String {
+    let lib = fs::read_to_string(root().join(crate_dir).join("lib.rs")).unwrap();
+    if ["lib", "main", "build"].contains(&name) || lib.contains(&format!("//! | `{name}` |")) {
+        return name.to_owned();
+    }
+    crate_dir.file_name().unwrap().to_string_lossy().into_owned()
+}
+
+/// Returns the names under which a crate's root imports the modules of other crates.
+fn foreign_names(lib: &Source) -> BTreeSet<&str> {
+    let statements = lib
+        .code
+        .split(';')
+        .filter(|statement| statement.contains("use quorate_"));
+    let words = statements.flat_map(|statement| statement.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    words.collect()
 }
 
 /// The text without line comments, strings and characters that could look like code.
@@ -152,7 +172,7 @@ fn path(text: &str) -> Option<String> {
 /// The modules of one crate, each with the others that it may import.
 type Map = BTreeMap<String, BTreeSet<String>>;
 
-/// Reads the table of modules in the documentation of each `lib.rs`. A crate with one module has none.
+/// Reads the table of modules in the documentation of each `lib.rs`. A crate with one layer has none.
 fn maps(sources: &[Source]) -> BTreeMap<&Path, Map> {
     let map = |text: &str| -> Map {
         let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `"));
@@ -183,12 +203,16 @@ fn modules_import_what_their_crate_lists() {
         let is_module = |source: &&Source| {
             source.crate_dir == crate_dir && !matches!(source.module.as_str(), "lib" | "main" | "build")
         };
+        let lib = crate_dir.join("lib.rs");
+        let foreign = foreign_names(sources.iter().find(|source| source.path == lib).unwrap());
         let mut found = Map::new();
         for source in sources.iter().filter(is_module) {
             let paths = crate_paths(&source.code);
             let imports = paths
                 .iter()
-                .map(|path| path.split("::").next().unwrap().to_owned());
+                .map(|path| path.split("::").next().unwrap())
+                .filter(|name| !foreign.contains(name))
+                .map(|name| layer(crate_dir, name));
             found.entry(source.module.clone()).or_default().extend(imports);
         }
         let modules: BTreeSet<_> = found.keys().cloned().collect();
@@ -196,38 +220,23 @@ fn modules_import_what_their_crate_lists() {
             imports.retain(|import| import != module && modules.contains(import));
         }
         if found.len() > 1 && found != listed {
-            let file = crate_dir.join("lib.rs");
             wrong.push(format!(
                 "{}\n  lists: {listed:?}\n  found: {found:?}",
-                file.display()
+                lib.display()
             ));
         }
     }
     complain(wrong);
 }
 
-/// Their crate depends on the state machine only for `views`.
-#[test]
-fn the_client_and_its_types_do_not_import_the_state() {
-    for source in sources()
-        .iter()
-        .filter(|source| matches!(source.module.as_str(), "client" | "api_types"))
-    {
-        let imports_state = crate_paths(&source.code)
-            .iter()
-            .any(|path| path.split("::").next() == Some("state"));
-        assert!(!imports_state, "{}", source.path.display());
-    }
-}
-
 #[test]
 fn the_root_maps_every_crate() {
     let sources = sources();
-    let text = fs::read_to_string(root().join("src/lib.rs")).unwrap();
+    let text = fs::read_to_string(root().join("src/quorate/lib.rs")).unwrap();
     let (_glossary, map) = text.split_once("# Crates").unwrap();
     let crates: Vec<_> = maps(&sources)
         .into_keys()
-        .filter(|dir| *dir != Path::new("src"))
+        .filter(|dir| *dir != Path::new("src/quorate"))
         .collect();
     assert!(crates.len() > 10, "the crates were not found");
     for dir in crates {
@@ -244,12 +253,12 @@ fn the_root_maps_every_crate() {
             .lines()
             .find(|line| line.starts_with(&format!("//! | {name} |")));
         let cell = row
-            .unwrap_or_else(|| panic!("src/lib.rs has no row for {name}"))
+            .unwrap_or_else(|| panic!("src/quorate/lib.rs has no row for {name}"))
             .rsplit('|')
             .nth(1)
             .unwrap();
         let listed: BTreeSet<_> = cell.split([',', ' ']).filter(|word| !word.is_empty()).collect();
-        assert_eq!(listed, used, "the dependencies of {name} in src/lib.rs");
+        assert_eq!(listed, used, "the dependencies of {name} in src/quorate/lib.rs");
         // The workspace's lints forbid unsafe code.
         assert_eq!(manifest["lints"]["workspace"].as_bool(), Some(true), "{name}");
     }
@@ -262,6 +271,7 @@ fn no_module_reaches_another_by_super() {
     for Source {
         path,
         crate_dir,
+        module,
         code,
         ..
     } in sources().into_iter().filter(|source| !source.is_test())
@@ -272,6 +282,8 @@ fn no_module_reaches_another_by_super() {
         } else {
             parts
         };
+        // Inside the layer that has the crate's name, `super` may reach the root.
+        let depth = depth + usize::from(crate_dir.ends_with(&module));
         for line in code.lines().filter(|line| line.contains("use super::")) {
             // What is indented is in a module inside the file.
             let inside = usize::from(line.starts_with(' '));
@@ -287,7 +299,11 @@ fn no_module_reaches_another_by_super() {
 fn libraries_have_one_user_each() {
     let mut wrong = Vec::new();
     for Source {
-        path, module, code, ..
+        path,
+        crate_dir,
+        module,
+        code,
+        ..
     } in sources()
     {
         for (library, users) in OWNED {
@@ -298,7 +314,9 @@ fn libraries_have_one_user_each() {
                 let ends = !rest.starts_with(char::is_alphanumeric);
                 begins && (rest.starts_with("::") || ends && code[..at].ends_with("use "))
             });
-            if uses && !users.contains(&module.as_str()) {
+            // A crate's root is part of the layer that has the crate's name.
+            let is_user = |user: &&str| *user == module || module == "lib" && crate_dir.ends_with(user);
+            if uses && !users.iter().any(is_user) {
                 wrong.push(format!("{}: `{library}` is for {users:?} only", path.display()));
             }
         }
@@ -377,7 +395,7 @@ fn files_are_short_documented_and_say_what_they_are() {
 fn files_of_the_dashboard_are_short() {
     let (mut wrong, mut count) = (Vec::new(), 0);
     let mut pending = vec![
-        (root().join("dashboard"), LONGEST_FILE),
+        (root().join("src/dashboard"), LONGEST_FILE),
         (root().join("tests/python"), LONGEST_TEST_FILE),
     ];
     while let Some((path, longest)) = pending.pop() {
@@ -399,7 +417,7 @@ fn files_of_the_dashboard_are_short() {
     complain(wrong);
 }
 
-/// `src` itself is exempt: its entries are the crates.
+/// The roots of crates are exempt: their entries are the subjects.
 #[test]
 fn folders_are_small_enough_to_scan() {
     let folders: BTreeSet<_> = sources()
@@ -408,7 +426,7 @@ fn folders_are_small_enough_to_scan() {
         .collect();
     let wrong = folders.into_iter().filter_map(|folder| {
         let entries = fs::read_dir(root().join(&folder)).unwrap().count();
-        let is_large = entries > LARGEST_FOLDER && folder != Path::new("src");
+        let is_large = entries > LARGEST_FOLDER && folder.parent() != Some(Path::new("src"));
         is_large.then(|| format!("{}: {entries} entries; group them by subject", folder.display()))
     });
     complain(wrong.collect());
@@ -417,16 +435,38 @@ fn folders_are_small_enough_to_scan() {
 #[test]
 fn pure_modules_keep_the_bans_of_clippy() {
     let ban = "#![deny(clippy::disallowed_types, clippy::disallowed_methods)]";
-    for pure in ["src/state/state/mod.rs", "src/state/plan/mod.rs"] {
-        let text = fs::read_to_string(root().join(pure)).unwrap();
-        assert!(text.lines().any(|line| line == ban), "{pure} lacks {ban}");
-    }
+    let text = fs::read_to_string(root().join("src/state/lib.rs")).unwrap();
+    assert!(
+        text.lines().any(|line| line == ban),
+        "src/state/lib.rs lacks {ban}"
+    );
+    assert!(root().join("src/state/clippy.toml").is_file());
     for Source { path, code, .. } in sources()
         .into_iter()
         .filter(|source| source.path.starts_with("src/state"))
     {
         assert!(!code.contains("allow(clippy::disallowed"), "{}", path.display());
     }
+}
+
+#[test]
+fn no_folder_repeats_the_name_of_its_parent() {
+    let doubled = sources().into_iter().filter(|source| {
+        let name = source.crate_dir.file_name().unwrap();
+        source.path.starts_with(source.crate_dir.join(name))
+    });
+    complain(doubled.map(|source| source.path.display().to_string()).collect());
+}
+
+/// The crates are internal, so a renamed item needs no alias, and a public one need not be hidden.
+#[test]
+fn no_item_is_deprecated_or_hidden() {
+    let marked = sources().into_iter().filter(|source| {
+        ["#[deprecated", "doc(hidden)"]
+            .iter()
+            .any(|mark| source.code.contains(mark))
+    });
+    complain(marked.map(|source| source.path.display().to_string()).collect());
 }
 
 #[test]

@@ -9,10 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate::{
-    client::{Client, Condition},
-    model::{AgentSpec, AgentState},
-};
+use quorate_client::{Client, Condition};
+use quorate_model::{AgentSpec, AgentState};
 
 use crate::support::{
     Cluster,

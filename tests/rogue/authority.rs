@@ -5,11 +5,9 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use quorate::{
-    client::{Client, types::CaView},
-    model::AgentState,
-    security::{KeyRequest, Leaf, Trust, session_client},
-};
+use quorate_client::{Client, types::CaView};
+use quorate_model::AgentState;
+use quorate_security::{KeyRequest, Leaf, Trust, session_client};
 use serde_json::json;
 use tokio::{io::AsyncReadExt, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;

@@ -10,12 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{
-    client::{Client, Condition, EventFilter, types::TokenRequest},
-    machine,
-    model::Role,
-    security::{ApiToken, manager_name, pinned_client},
-};
+use quorate_client::{Client, Condition, EventFilter, types::TokenRequest};
+use quorate_model::Role;
+use quorate_runtime::machine;
+use quorate_security::{ApiToken, manager_name, pinned_client};
 use tokio::{
     io::{AsyncWriteExt as _, copy, sink, split},
     net::{TcpSocket, TcpStream},

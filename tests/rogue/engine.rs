@@ -13,13 +13,11 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::{
-        Client,
-        types::{ContainerView, EngineRequest, EngineView, NetworkConnect, ScanRequest, TokenRequest},
-    },
-    model::{ContainerState, EngineState, Role},
+use quorate_client::{
+    Client,
+    types::{ContainerView, EngineRequest, EngineView, NetworkConnect, ScanRequest, TokenRequest},
 };
+use quorate_model::{ContainerState, EngineState, Role};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},

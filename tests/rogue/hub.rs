@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::{Condition, Page},
-    model::{
-        MAX_PROXY_FRAME_BYTES, PlacementId, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, RunnerCall,
-        hub::{
-            Disposition, Fetch, HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
-            MessageKind, OutgoingMessage, ProcessIdentity,
-        },
-        session::{FromManager, FromRunner},
+use quorate_client::{Condition, Page};
+use quorate_model::{
+    MAX_PROXY_FRAME_BYTES, PlacementId, ProxyCall, ProxyChoice, ProxyError, ProxyPeer, RunnerCall,
+    hub::{
+        Disposition, Fetch, HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES,
+        MessageKind, OutgoingMessage, ProcessIdentity,
     },
-    wire::{self, streams::Stream},
+    session::{FromManager, FromRunner},
 };
+use quorate_runtime::wire::{self, streams::Stream};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 

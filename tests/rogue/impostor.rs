@@ -1,9 +1,7 @@
 //! A runner that says of itself what is another's: a name, labels, room.
 
-use quorate::{
-    client::{Page, types::JoinTokenRequest},
-    model::{ContainerState, JoinRole, Labels, Resources, session::Hello},
-};
+use quorate_client::{Page, types::JoinTokenRequest};
+use quorate_model::{ContainerState, JoinRole, Labels, Resources, session::Hello};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::{

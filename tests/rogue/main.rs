@@ -1,9 +1,6 @@
 //! Peers that speak the protocols and lie, and crowds that may reach a port: each test is an attack that must come to
 //! nothing.
 
-// The bans of clippy.toml are for `state` and `plan`.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
-
 mod agent;
 mod authority;
 mod crowd;

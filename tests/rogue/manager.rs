@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, fs, io, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate::{
-    model::{ManagerId, Member, PeerInfo},
-    peers::{BoxedStream, ConnectionKind, Dial, LocalNode, PeerRequest, Peers, QuestionId, RequestError},
-    security::{self, Credentials, KeyPins, Keyring, Leaf, NoPins},
+use quorate_consensus::peers::{
+    BoxedStream, ConnectionKind, Dial, LocalNode, PeerRequest, Peers, QuestionId, RequestError,
 };
+use quorate_model::{ManagerId, Member, PeerInfo};
+use quorate_security::{self as security, Credentials, KeyPins, Keyring, Leaf, NoPins};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};

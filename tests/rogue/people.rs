@@ -10,13 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{
-    client::{Client, Page},
-    model::{
-        Capabilities,
-        session::{FromManager, FromRunner, Hello, PlacementReport},
-        text::is_plain,
-    },
+use quorate_client::{Client, Page};
+use quorate_model::{
+    Capabilities,
+    session::{FromManager, FromRunner, Hello, PlacementReport},
+    text::is_plain,
 };
 
 use crate::{
@@ -100,7 +98,7 @@ async fn who_reads_the_output_of_a_first_start_finds_no_token() {
 async fn a_page_with_a_name_of_its_own_reaches_no_manager_through_a_browser() {
     let dir = tempfile::tempdir().unwrap();
     let manager = Alone::start(dir.path());
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let ask = async |host: &str| {
         let began = Instant::now();

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    client::Condition,
-    model::{
-        AgentState, PlacementId,
-        session::{FromManager, FromRunner, PlacementReport},
-    },
+use quorate_client::Condition;
+use quorate_model::{
+    AgentState, PlacementId,
+    session::{FromManager, FromRunner, PlacementReport},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -122,7 +120,7 @@ async fn what_a_runner_invents_enters_no_log_and_stops_no_agent() {
     rogue.abort();
 
     let after = client.agent("mine").await.unwrap();
-    let place = |agent: &quorate::client::types::AgentView| (agent.state, agent.container, agent.epoch);
+    let place = |agent: &quorate_client::types::AgentView| (agent.state, agent.container, agent.epoch);
     assert_eq!(place(&after), place(&before));
     end.cancel();
     let told = honest.await.unwrap();

@@ -12,7 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::{client::Condition, machine};
+use quorate_client::Condition;
+use quorate_runtime::machine;
 use tokio::{
     runtime::{Builder, Runtime},
     task::JoinSet,

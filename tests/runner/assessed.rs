@@ -7,11 +7,9 @@ use std::{
     sync::Arc,
 };
 
-use quorate::{
-    client::types::{ContainerView, SampleView},
-    dev::docker,
-    model::{ContainerState, HostInfo, Timestamp},
-};
+use quorate::dev::docker;
+use quorate_client::types::{ContainerView, SampleView};
+use quorate_model::{ContainerState, HostInfo, Timestamp};
 
 use crate::{
     manager::Manager,

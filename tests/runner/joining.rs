@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::model::session::{FromManager, FromRunner};
+use quorate_model::session::{FromManager, FromRunner};
 
 use crate::scripted::{Cluster, Manager, Peer, Running};
 

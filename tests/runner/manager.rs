@@ -2,19 +2,19 @@
 
 use std::{fs, time::Duration};
 
-use quorate::{
-    client::{
-        Client, Condition,
-        types::{AgentView, ContainerView},
-    },
+use quorate_client::{
+    Client, Condition,
+    types::{AgentView, ContainerView},
+};
+use quorate_model::{
+    AgentId, AgentState, ContainerState, IncarnationClaim, Versions,
+    session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL},
+};
+use quorate_runtime::{
     config::{Address, RunnerConfig, SecretString},
-    model::{
-        AgentId, AgentState, ContainerState, IncarnationClaim, Versions,
-        session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL},
-    },
-    security::{self, JoinToken, Trust},
     wire,
 };
+use quorate_security::{self as security, JoinToken, Trust};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::Condition,
-    model::{
-        AgentId, AgentState, ContainerId, ContainerState, IncarnationClaim, PlacementId, ReplicaId,
-        session::{Assignment, FromManager, FromRunner, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
-    },
-    security::{self, KeyRequest, Leaf},
-    wire::{FramedReader, FramedWriter},
+use quorate_client::Condition;
+use quorate_model::{
+    AgentId, AgentState, ContainerId, ContainerState, IncarnationClaim, PlacementId, ReplicaId,
+    session::{Assignment, FromManager, FromRunner, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
 };
+use quorate_runtime::wire::{FramedReader, FramedWriter};
+use quorate_security::{self as security, KeyRequest, Leaf};
 use tokio::{
     io::{ReadHalf, WriteHalf, split},
     net::TcpStream,

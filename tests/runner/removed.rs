@@ -2,10 +2,8 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use quorate::{
-    model::session::{FromManager, FromRunner},
-    security::{Ca, Keyring, PeerIdentity},
-};
+use quorate_model::session::{FromManager, FromRunner};
+use quorate_security::{Ca, Keyring, PeerIdentity};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -9,17 +9,17 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
-use quorate::{
+use quorate_model::{
+    AgentId, AgentSpec, AgentState, ContainerId, DisconnectPolicy, Generation, ManagerId, PlacementId,
+    PlacementRole, ReplicaId, Revision,
+    session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PlacementReport},
+};
+use quorate_runner::{RunnerError, run_with_shim};
+use quorate_runtime::{
     config::{Address, RunnerConfig, SecretString},
-    model::{
-        AgentId, AgentSpec, AgentState, ContainerId, DisconnectPolicy, Generation, ManagerId, PlacementId,
-        PlacementRole, ReplicaId, Revision,
-        session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PlacementReport},
-    },
-    runner::{RunnerError, run_with_shim},
-    security::{self, Ca, JoinToken, PeerIdentity},
     wire::{FramedReader, FramedWriter},
 };
+use quorate_security::{self as security, Ca, JoinToken, PeerIdentity};
 use tempfile::TempDir;
 use tokio::{
     io::{ReadHalf, WriteHalf, split},

@@ -7,13 +7,11 @@ use std::{
     time::Duration,
 };
 
-use quorate::{
-    model::{
-        AgentId, AgentState,
-        session::{FromManager, FromRunner},
-    },
-    runner::RunnerError,
+use quorate_model::{
+    AgentId, AgentState,
+    session::{FromManager, FromRunner},
 };
+use quorate_runner::RunnerError;
 
 use crate::scripted::{
     Cluster, Peer, Running, Scene, at_least_once, eventually, home_of, lives, pid_in, shell,

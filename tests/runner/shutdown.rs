@@ -6,7 +6,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::model::{AgentId, AgentKind, AgentState, session::FromRunner};
+use quorate_model::{AgentId, AgentKind, AgentState, session::FromRunner};
 
 use crate::{
     scripted::{Peer, Scene, home_of, lives, pid_in, shell},

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::Page,
-    model::{
-        ContainerState, KeyFingerprint, Versions,
-        session::{FromManager, FromRunner, PROTOCOL},
-    },
-    security::{Fingerprint, JoinToken, KeyRequest},
+use quorate_client::Page;
+use quorate_model::{
+    ContainerState, KeyFingerprint, Versions,
+    session::{FromManager, FromRunner, PROTOCOL},
 };
+use quorate_security::{Fingerprint, JoinToken, KeyRequest};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

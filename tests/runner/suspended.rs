@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use quorate::model::session::{FromManager, FromRunner};
+use quorate_model::session::{FromManager, FromRunner};
 
 use crate::scripted::{Scene, home_of, pid_in, shell};
 

@@ -7,18 +7,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::Consensus;
+use quorate_model::{
+    Agent, AgentId, AgentSpec, AgentState, BreakerThreshold, ContainerId, Desired, Labels, LivenessTimeouts,
+    Placement, ReplicaId, Revision, RolloutState, Sealed,
     command::{
         AgentCommand, AgentEdit, ClusterCommand, Command, ContainerCommand, Precondition, Principal, Reply,
         SecretCommand,
     },
-    consensus::Consensus,
-    model::{
-        Agent, AgentId, AgentSpec, AgentState, BreakerThreshold, ContainerId, Desired, Labels,
-        LivenessTimeouts, Placement, ReplicaId, Revision, RolloutState, Sealed,
-    },
-    state::State,
 };
+use quorate_state::State;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -2,16 +2,14 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use crate::quorate::{
-    consensus::{TypeConfig, log_store::LogStore},
-    model::{ManagerId, Revision},
-    state::State,
-};
 use futures::FutureExt;
 use openraft::{
     RaftTypeConfig,
     storage::{RaftLogReader, RaftLogStorage},
 };
+use quorate_consensus::{TypeConfig, log_store::LogStore};
+use quorate_model::{ManagerId, Revision};
+use quorate_state::State;
 
 use crate::{
     agents::Agents,

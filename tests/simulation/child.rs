@@ -68,7 +68,7 @@ fn spawn(seed: u64, ticks: u64, plant: Plant, bug: &str, scenario: Option<Scenar
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["--exact", "child::process", "--ignored", "--nocapture"])
         .env(ORDER, serde_json::to_string(&order).unwrap())
-        .env(crate::quorate::injected_bugs::VARIABLE, bug)
+        .env(quorate_model::injected_bugs::VARIABLE, bug)
         .env("RUST_BACKTRACE", "0")
         .stdout(Stdio::null())
         .stderr(fs::File::create(path("errors")).unwrap())

@@ -11,18 +11,20 @@ use std::{
     time::Duration,
 };
 
-use crate::quorate::{
-    command::{Command, ControllerKind, Reply},
-    consensus::{Consensus, Leadership, ProposeError},
-    control::{
-        LivenessTable, StateHandle, agent_loops,
-        liveness::{HeartbeatBatch, HeartbeatBatchAck},
-    },
-    model::{Revision, Tables, Timestamp},
-    peers::{ConnectionKind, Peers},
-    state::State,
-};
 use futures::future::BoxFuture;
+use quorate_consensus::{
+    Consensus, Leadership, ProposeError,
+    peers::{ConnectionKind, Peers},
+};
+use quorate_control::{
+    LivenessTable, StateHandle, agent_loops,
+    liveness::{HeartbeatBatch, HeartbeatBatchAck},
+};
+use quorate_model::{
+    Revision, Tables, Timestamp,
+    command::{Command, ControllerKind, Reply},
+};
+use quorate_state::State;
 use tokio::{runtime::Handle, sync::watch, task::JoinSet, time::Instant};
 
 /// For a digest's way to the leader and back.

@@ -5,17 +5,17 @@ use std::{
     time::Duration,
 };
 
-use crate::quorate::{
-    command::{ClusterCommand, Command, IdempotencyKey, Outcome},
-    consensus::{
-        BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, Runtime, Stores, TypeConfig,
-        log_store::{Failure, LogStore, TailLimits, Writer},
-        snapshot_store::SnapshotStore,
-    },
-    model::{JoinRole, JoinToken, JoinTokenId, ManagerId, Role, Timestamp, Token, TokenId},
-    peers::{LocalNode, Peers},
-};
 use futures::FutureExt;
+use quorate_consensus::{
+    BootstrapMode, Clock, Consensus, Fatal, Options, ProposeError, Runtime, Stores, TypeConfig,
+    log_store::{Failure, LogStore, TailLimits, Writer},
+    peers::{LocalNode, Peers},
+    snapshot_store::SnapshotStore,
+};
+use quorate_model::{
+    JoinRole, JoinToken, JoinTokenId, ManagerId, Role, Timestamp, Token, TokenId,
+    command::{ClusterCommand, Command, IdempotencyKey, Outcome},
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::mpsc,
@@ -284,7 +284,7 @@ async fn send(world: &Shared, id: ManagerId, consensus: &Consensus, rng: &mut St
     }
     let result = consensus
         .propose(
-            crate::quorate::command::Principal::Manager,
+            quorate_model::command::Principal::Manager,
             key,
             write.command.clone(),
         )
@@ -359,7 +359,7 @@ async fn allocate(world: &Shared, consensus: &Consensus, incarnation: u64) -> St
     };
     let reply = consensus
         .propose(
-            crate::quorate::command::Principal::Manager,
+            quorate_model::command::Principal::Manager,
             Some(key),
             Command::Cluster(allocate),
         )

@@ -7,18 +7,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::Consensus;
+use quorate_model::{
+    Name, Revision, TokenId,
     command::{Command, HubCommand, HubOp, Outcome, Principal, Reply},
-    consensus::Consensus,
-    model::{
-        Name, Revision, TokenId,
-        hub::{
-            Address, DeadReason, Delivery, Disposition as Settlement, Fetch, HubCaller, HubResponse,
-            MailboxId, MailboxPolicy, OutgoingMessage, SendAck,
-        },
+    hub::{
+        Address, DeadReason, Delivery, Disposition as Settlement, Fetch, HubCaller, HubResponse, MailboxId,
+        MailboxPolicy, OutgoingMessage, SendAck,
     },
-    state::State,
 };
+use quorate_state::State;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
-use crate::quorate::{consensus::BootstrapMode, model::ManagerId};
+use quorate_consensus::BootstrapMode;
+use quorate_model::ManagerId;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use turmoil::Sim;
 

@@ -2,11 +2,9 @@
 
 use std::{cell::RefCell, io, net::IpAddr, time::Duration};
 
-use crate::quorate::{
-    model::{ManagerId, PeerInfo},
-    peers::{BoxedStream, Dial},
-};
 use futures::future::BoxFuture;
+use quorate_consensus::peers::{BoxedStream, Dial};
+use quorate_model::{ManagerId, PeerInfo};
 use tokio::time::sleep;
 use turmoil::net::TcpStream;
 

@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::quorate::{
+use quorate_model::{
+    ObjectKind, Revision, TokenId,
     command::{Command, ConfigCommand, IdempotencyKey, Outcome, Precondition, Proposal, Rejection, Reply},
-    model::{ObjectKind, Revision, TokenId},
-    state::State,
 };
+use quorate_state::State;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::quorate::consensus::RaftSettings;
+use quorate_consensus::RaftSettings;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// A kind of trouble.

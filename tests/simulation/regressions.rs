@@ -5,15 +5,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::quorate::{
-    consensus::RaftSettings,
-    model::{ManagerId, Member},
-};
 use futures::FutureExt;
 use openraft::{
     EntryPayload, Membership,
     storage::{IOFlushed, RaftLogStorage},
 };
+use quorate_consensus::RaftSettings;
+use quorate_model::{ManagerId, Member};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -6,18 +6,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::DEADLINE;
+use quorate_control::liveness::HeartbeatBatch;
+use quorate_model::{
+    AgentState, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement, PlacementId,
     command::{AgentCommand, Command, ContainerCommand, Outcome, Principal},
-    consensus::DEADLINE,
-    control::liveness::HeartbeatBatch,
-    model::{
-        AgentState, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement, PlacementId,
-        hub::{HubCaller, ProcessIdentity},
-        session::PlacementReport,
-        whole_millis,
-    },
-    state::State,
+    hub::{HubCaller, ProcessIdentity},
+    session::PlacementReport,
+    whole_millis,
 };
+use quorate_state::State;
 use rand::{Rng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep};
 

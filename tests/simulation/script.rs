@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use crate::quorate::model::ManagerId;
+use quorate_model::ManagerId;
 use turmoil::Sim;
 
 use crate::{

@@ -85,13 +85,5 @@ mod storage;
 mod truth;
 mod world;
 
-/// The modules that run here, by the paths that the crate `quorate` gives them. That crate would bring in the whole program.
-mod quorate {
-    pub use quorate_consensus::{consensus, peers};
-    pub use quorate_control::control;
-    pub use quorate_model::{command, injected_bugs, model};
-    pub use quorate_state::state;
-}
-
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use crate::quorate::consensus::{
+use quorate_consensus::{
     log_store::{Change, LogDisk},
     snapshot_store::{Files, SnapshotData},
 };

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::quorate::{
-    command::{Outcome, Reply},
-    consensus::TypeConfig,
-    model::{ManagerId, Revision},
-    state::State,
-};
 use openraft::{EntryPayload, RaftTypeConfig};
+use quorate_consensus::TypeConfig;
+use quorate_model::{
+    ManagerId, Revision,
+    command::{Outcome, Reply},
+};
+use quorate_state::State;
 
 use crate::{agents::Agents, messages::Messages, oracle::Oracle};
 

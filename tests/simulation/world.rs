@@ -12,10 +12,8 @@ use std::{
     time::Duration,
 };
 
-use crate::quorate::{
-    consensus::{BootstrapMode, Consensus, TypeConfig, log_store::LogStore},
-    model::{ManagerId, Revision},
-};
+use quorate_consensus::{BootstrapMode, Consensus, TypeConfig, log_store::LogStore};
+use quorate_model::{ManagerId, Revision};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};

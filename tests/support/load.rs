@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use quorate::client::{Client, ClientError, Condition, Page};
+use quorate_client::{Client, ClientError, Condition, Page};
 use tokio::task::JoinSet;
 
 use super::Cluster;

@@ -23,10 +23,8 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Client, Page},
-    model::ContainerState,
-};
+use quorate_client::{Client, Page};
+use quorate_model::ContainerState;
 use tempfile::TempDir;
 
 use self::{ports::Ports, setup::Setup};

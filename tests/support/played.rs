@@ -7,21 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub use quorate::runner::pace::PATIENCE;
-use quorate::{
-    client::Page,
-    model::{
-        AgentId, AgentState, Capabilities, ContainerId, ContainerState, IncarnationClaim, Labels,
-        PlacementId, PlacementRole, ReplicaId, Resources,
-        session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
-    },
-    runner::pace::{ANSWER, DIAL, next_heartbeat},
-    security::{self, JoinToken, KeyRequest, Leaf, Trust},
-    wire::{
-        self, FramedReader, FramedWriter,
-        streams::{Limits, Mux, Role},
-    },
+use quorate_client::Page;
+use quorate_model::{
+    AgentId, AgentState, Capabilities, ContainerId, ContainerState, IncarnationClaim, Labels, PlacementId,
+    PlacementRole, ReplicaId, Resources,
+    session::{Assignment, FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL, PlacementReport},
 };
+pub use quorate_runner::pace::PATIENCE;
+use quorate_runner::pace::{ANSWER, DIAL, next_heartbeat};
+use quorate_runtime::wire::{
+    self, FramedReader, FramedWriter,
+    streams::{Limits, Mux, Role},
+};
+use quorate_security::{self as security, JoinToken, KeyRequest, Leaf, Trust};
 use tokio::{
     io::{ReadHalf, WriteHalf, split},
     net::TcpStream,

@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, fs};
 
-use quorate::security::{Bundle, install_crypto};
+use quorate_security::{Bundle, install_crypto};
 use tempfile::TempDir;
 
 use super::{Cluster, Manager, ports::Ports};

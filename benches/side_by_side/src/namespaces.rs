@@ -75,7 +75,7 @@ pub struct Options {
 /// # Errors
 /// A program does not start, a call is rejected, or a list has other agents than the namespace's. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "namespaces", options.keep)?;
     let (machine, mut figures) = (Machine::look(dir.path())?, Vec::new());

@@ -118,8 +118,8 @@ impl Quorate {
     ///
     /// # Errors
     /// The bundle cannot be read.
-    pub fn api(&self, member: usize) -> Result<quorate::client::Client> {
-        let builder = quorate::client::Client::builder()
+    pub fn api(&self, member: usize) -> Result<quorate_client::Client> {
+        let builder = quorate_client::Client::builder()
             .endpoint(self.addresses[member].api.to_string())
             .token(self.bundled("admin.token")?.trim())
             .ca_pem(self.bundled("ca.pem")?);
@@ -127,8 +127,8 @@ impl Quorate {
     }
 
     /// The library's client for all managers, with its default retries.
-    pub fn retrying_api(&self) -> Result<quorate::client::Client> {
-        let builder = quorate::client::Client::builder()
+    pub fn retrying_api(&self) -> Result<quorate_client::Client> {
+        let builder = quorate_client::Client::builder()
             .endpoints(self.addresses.map(|at| format!("https://{}", at.api)))
             .token(self.bundled("admin.token")?.trim())
             .ca_pem(self.bundled("ca.pem")?);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use quorate::model::{Timestamp, WentBack};
+use quorate_model::{Timestamp, WentBack};
 use serde::{Deserialize, Serialize};
 
 use super::{Findings, Validity, Verdict};

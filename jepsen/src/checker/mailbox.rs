@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::model::hub::{DeadReason, LetterCounts};
+use quorate_model::hub::{DeadReason, LetterCounts};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorate::client::types::{JoinTokenRequest, ManagerView};
-use quorate::model::{JoinRole, ManagerId};
+use quorate_client::types::{JoinTokenRequest, ManagerView};
+use quorate_model::{JoinRole, ManagerId};
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, JoinMode, Node};

@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::{FutureExt, join_all};
-use quorate::client::Client;
-use quorate::client::types::ClusterStatus;
+use quorate_client::Client;
+use quorate_client::types::ClusterStatus;
 use tokio::time::{Instant, sleep};
 
 pub use self::bundle::JoinMode;

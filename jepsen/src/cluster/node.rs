@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorate::client::Client;
-use quorate::client::types::ClusterStatus;
+use quorate_client::Client;
+use quorate_client::types::ClusterStatus;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde::Serialize;

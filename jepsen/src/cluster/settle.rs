@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::future::FutureExt;
-use quorate::client::{Condition, Page};
+use quorate_client::{Condition, Page};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Cluster, Node};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use quorate::model::ContainerState;
+use quorate_model::ContainerState;
 use rand::seq::SliceRandom;
 use serde_json::json;
 use tokio::time::{Instant, sleep};

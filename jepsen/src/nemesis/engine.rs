@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 use async_trait::async_trait;
-use quorate::model::EngineState;
+use quorate_model::EngineState;
 use serde_json::json;
 
 use super::kill::stay;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use quorate::client::{AgentAction, Condition};
+use quorate_client::{AgentAction, Condition};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

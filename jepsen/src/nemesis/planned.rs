@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use quorate::model::RolloutState;
+use quorate_model::RolloutState;
 use serde_json::json;
 use tokio::time::sleep;
 

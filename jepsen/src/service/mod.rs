@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use anyhow::{Context, Result};
-use quorate::model::AgentSpec;
+use quorate_model::AgentSpec;
 use serde_json::json;
 
 use crate::beat;

@@ -5,7 +5,7 @@
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use quorate::client::{Condition, Page};
+use quorate_client::{Condition, Page};
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use quorate::client::{ClientError, Problem};
+use quorate_client::{ClientError, Problem};
 
 use crate::history::{Notes, OpKind};
 

@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use quorate::client::types::CheckpointView;
-use quorate::client::{Client, ClientError, Condition, Page};
+use quorate_client::types::CheckpointView;
+use quorate_client::{Client, ClientError, Condition, Page};
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Manager, Step, WorkloadClient, drive, read_at_the_end};

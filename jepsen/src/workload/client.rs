@@ -10,7 +10,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::Value;
 
-use quorate::client::{Client, ClientError};
+use quorate_client::{Client, ClientError};
 
 use super::attempt::Outcome;
 use super::{Endpoint, WorkloadContext};

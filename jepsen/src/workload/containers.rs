@@ -12,8 +12,8 @@ use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use quorate::client::{ClientError, Page};
-use quorate::model::AgentState;
+use quorate_client::{ClientError, Page};
+use quorate_model::AgentState;
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

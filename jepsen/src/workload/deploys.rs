@@ -10,8 +10,8 @@ use futures::future::join_all;
 use rand::Rng;
 use serde_json::{Value, json};
 
-use quorate::client::ClientError;
-use quorate::model::AgentSpec;
+use quorate_client::ClientError;
+use quorate_model::AgentSpec;
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use rand::Rng;
 use serde_json::{Value, json};
 
-use quorate::client::{Condition, Page};
+use quorate_client::{Condition, Page};
 
 use super::attempt::Outcome;
 use super::client::{Ask, Step, WorkloadClient, drive};

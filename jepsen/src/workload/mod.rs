@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate::model::AgentSpec;
+use quorate_model::AgentSpec;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 

@@ -13,9 +13,9 @@ use rand::Rng;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use quorate::client::types::MigrateRequest;
-use quorate::client::{Client, ClientError, Page};
-use quorate::model::{AgentSpec, AgentState};
+use quorate_client::types::MigrateRequest;
+use quorate_client::{Client, ClientError, Page};
+use quorate_model::{AgentSpec, AgentState};
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use rand::Rng;
 use serde_json::json;
 
-use quorate::client::Condition;
+use quorate_client::Condition;
 
 use super::client::{Ask, Step, WorkloadClient, drive};
 use super::keys::Keys;

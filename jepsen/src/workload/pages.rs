@@ -1,7 +1,7 @@
 //! Walking through a list, page by page, while others add to it.
 
-use quorate::client::types::{AgentView, ConfigView};
-use quorate::client::{Client, ClientError, Page};
+use quorate_client::types::{AgentView, ConfigView};
+use quorate_client::{Client, ClientError, Page};
 
 /// A list that was walked from its beginning to its end.
 #[derive(Debug)]

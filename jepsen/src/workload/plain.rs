@@ -20,7 +20,7 @@ pub(crate) struct PlainClient {
 impl PlainClient {
     /// One client for each endpoint.
     pub fn all(endpoints: &[Endpoint]) -> Result<Vec<Self>> {
-        quorate::security::install_crypto();
+        quorate_security::install_crypto();
         let one = |endpoint: &Endpoint| -> Result<Self> {
             let http = Client::builder()
                 .add_root_certificate(Certificate::from_pem(endpoint.ca.as_bytes())?)

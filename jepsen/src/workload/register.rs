@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use rand::Rng;
 use serde_json::{Value, json};
 
-use quorate::client::{ClientError, Condition, Page};
+use quorate_client::{ClientError, Condition, Page};
 
 use super::attempt::{Outcome, stood_in_the_way};
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rand::Rng;
 use serde_json::{Value, json};
 
-use quorate::client::Condition;
+use quorate_client::Condition;
 
 use super::attempt::Outcome;
 use super::client::{Ask, LastRead, Step, WorkloadClient, drive, read_at_the_end};

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use jepsen::workload::{AgentFiles, Endpoint};
-use quorate::client::Client;
+use quorate_client::Client;
 
 use self::ports::Ports;
 

@@ -17,13 +17,9 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        cluster::queries::filters::TextFilter,
-        openapi::parameters::{Fresh, Paged},
-        request::context::RequestContext,
-    },
+    App, Routes,
     api_types::{AuditView, List},
+    cluster::queries::filters::TextFilter,
     command::{ClusterCommand, Command, Principal},
     http::{
         Code, PeerAddress, Problem,
@@ -31,8 +27,11 @@ use crate::{
         rate::Rates,
     },
     model::{Name, Revision, TokenId},
+    openapi::parameters::{Fresh, Paged},
+    request::context::RequestContext,
     security::Action,
     state::{self, AuditRecord},
+    views,
 };
 
 const ASKED: &[&str] = &[
@@ -55,7 +54,7 @@ const OTHERS_A_SECOND: u32 = 1;
 /// Characters of a path that are logged.
 const PATH: usize = 200;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list)
 }
 
@@ -101,7 +100,7 @@ impl Operations {
         Paged,
     ),
     responses((status = 200, body = List<AuditView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Admin).await?;
     let params = call.params(ASKED)?;
     let paging = Paging::of(&params)?;
@@ -127,7 +126,7 @@ fn page(
     limit: usize,
 ) -> List<AuditView> {
     let alias = filter.object.as_ref().and_then(|id| name_of(state, id));
-    let show = |record: &Arc<AuditRecord>| AuditView::new(record, state);
+    let show = |record: &Arc<AuditRecord>| views::audit_record(record, state);
     // One more than is shown tells whether there is another page.
     let found = state
         .audit(before)
@@ -230,7 +229,7 @@ impl App {
     ///
     /// # Errors
     /// As [`App::write`]; then it must not be done.
-    pub(in crate::api) fn note_request(
+    pub(crate) fn note_request(
         &self,
         call: &RequestContext,
         operation: &str,
@@ -257,7 +256,7 @@ impl App {
 }
 
 /// The parts of a request that are logged if it is rejected.
-pub(in crate::api) struct AuditedRequest {
+pub(crate) struct AuditedRequest {
     method: Method,
     uri: Uri,
     from: Option<IpAddr>,
@@ -303,7 +302,7 @@ impl AuditedRequest {
 
 /// Logs rejected requests, with a rate limit per token.
 #[derive(Debug)]
-pub(in crate::api) struct DenialLog {
+pub(crate) struct DenialLog {
     forbidden: Rates,
     others: Rates,
     /// The number of rejections that the rate limit suppressed since the last log line.

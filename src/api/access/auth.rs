@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, header};
 
 use super::credential::{Credential, refused};
 use crate::{
-    api::App,
+    App,
     http::{Code, Problem},
     model::{Name, Role, Scope, SsoIdentity, Timestamp, Token, TokenId},
     security::{Action, ApiToken, Validity},
@@ -188,7 +188,7 @@ impl App {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::access::credential::bearer;
+    use crate::access::credential::bearer;
 
     fn with(value: &str) -> HeaderMap {
         let mut headers = HeaderMap::new();

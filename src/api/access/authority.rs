@@ -7,33 +7,31 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        cluster::managers::local,
-        openapi::parameters::{Keyed, Local},
-        request::{context, freshness::only_local},
-    },
+    App, Routes,
     api_types::{CaCertificate, CaView, Changed},
+    cluster::managers::local,
     command::{ClusterCommand, Command},
     http::{Problem, precondition},
     model::Scope,
+    openapi::parameters::{Keyed, Local},
+    request::{context, freshness::only_local},
     security::{Action, Leaf},
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, rotate)
 }
 
 impl App {
     /// Like [`Self::ca_view`]. A scoped token does not learn whose token requested a rotation.
-    pub(in crate::api) fn ca_view_in(&self, scope: &Scope) -> CaView {
+    pub(crate) fn ca_view_in(&self, scope: &Scope) -> CaView {
         let mut view = self.ca_view();
         view.replacing.take_if(|_| !scope.is_cluster());
         view
     }
 
     /// The CA, as this manager sees it.
-    pub(in crate::api) fn ca_view(&self) -> CaView {
+    pub(crate) fn ca_view(&self) -> CaView {
         let ca = self.keyring().ca();
         let state = self.consensus().objects();
         let authority = state.authority();
@@ -55,7 +53,7 @@ impl App {
     operation_id = "ca.get",
     params(Local),
     responses((status = 200, body = CaCertificate)))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
     let shown = CaCertificate {

@@ -3,13 +3,13 @@
 use axum::http::{HeaderMap, header};
 
 use crate::{
-    api::App,
+    App,
     http::{Code, Problem},
     security::{ApiToken, BrowserToken, Validity},
 };
 
 /// The unverified token of a request.
-pub(in crate::api) struct Credential {
+pub(crate) struct Credential {
     /// The API token, or the parent of the browser token.
     pub token: ApiToken,
     /// The lifetime of the browser token, if the request has one.
@@ -53,7 +53,7 @@ impl App {
     ///
     /// # Errors
     /// `unauthenticated` if it has neither.
-    pub(in crate::api) fn credential(&self, headers: &HeaderMap) -> Result<Credential, Problem> {
+    pub(crate) fn credential(&self, headers: &HeaderMap) -> Result<Credential, Problem> {
         let text = bearer_text(headers)?;
         if !BrowserToken::has_prefix(text) {
             return bearer(headers).map(|token| Credential { token, browser: None });

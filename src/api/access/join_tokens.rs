@@ -13,20 +13,18 @@ use super::{
     new_tokens::{end_of, gone, shown_once},
 };
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed, Paged},
-        request::resource::{self, Resource},
-    },
+    App, Routes,
     api_types::{Changed, JoinTokenRequest, JoinTokenView, List, NewToken},
     command::{ClusterCommand, Command, Outcome},
     http::{Code, Problem, precondition},
     model::{JoinBounds, JoinRole, JoinToken, JoinTokenId},
+    openapi::parameters::{Fresh, Keyed, Paged},
+    request::resource::{self, Resource},
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, create, revoke)
 }
 
@@ -73,7 +71,7 @@ impl Resource for JoinToken {
         Paged,
     ),
     responses((status = 200, body = List<JoinTokenView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::list::<JoinToken>(&app, request).await
 }
 
@@ -86,7 +84,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     request_body = JoinTokenRequest,
     responses((status = 201, body = NewToken), (status = 409, description = "`quota_exceeded`: there are too many join \
         tokens; `busy`: this request was already processed, and its token cannot be shown again")))]
-pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let new = app.new_tokens(request.headers())?;
     let asked = resource::make::<JoinToken, JoinTokenRequest, ()>(&app, request, |asked, id| {
         if asked.uses == Some(0) {

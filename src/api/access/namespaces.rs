@@ -10,22 +10,20 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, OnlyCreate, Paged},
-        request::{
-            context::Origin,
-            freshness::{LIST, READ},
-            names::no_namespace,
-            write::Accepted,
-        },
-    },
+    App, Routes,
     api_types::{
         CapturedNames, Changed, ExceededSetting, ExceededSettings, List, NamespaceCaptures, NamespaceView,
     },
     command::{Command, NamespaceCommand, Outcome},
     http::{Code, Problem, params::Paging, precondition},
     model::{Namespace, NamespaceName, NamespaceSpec},
+    openapi::parameters::{Expecting, Fresh, Keyed, OnlyCreate, Paged},
+    request::{
+        context::Origin,
+        freshness::{LIST, READ},
+        names::no_namespace,
+        write::Accepted,
+    },
     security::Action,
     state::{self, Captured, Captures},
 };
@@ -36,7 +34,7 @@ const LISTED: usize = 20;
 /// The number of values in `exceeded`.
 const LISTED_EXCESSES: usize = 1_000;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
 }
 

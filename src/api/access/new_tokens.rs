@@ -16,13 +16,11 @@ use axum::{
 use tokio::time::Instant;
 
 use crate::{
-    api::{
-        App,
-        request::{read::CATCH_UP, write::Accepted},
-    },
+    App,
     api_types::NewToken,
     http::{Code, Problem},
     model::{JoinTokenId, Timestamp, TokenId},
+    request::{read::CATCH_UP, write::Accepted},
     security::{ApiToken, JoinToken, TokenMaker},
     state::State,
 };

@@ -10,15 +10,7 @@ use axum::{
 
 use super::auth::clock;
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Excluding, Expecting, Fresh, Keyed, Paged, UnlessKnown},
-        request::{
-            context::{Origin, json},
-            freshness::{LIST, READ},
-            write::Accepted,
-        },
-    },
+    App, Routes,
     api_types::{Changed, List, NewSsoToken, SsoProvider, SsoProviders, SsoRuleView, SsoSignInRequest},
     command::{Command, Member, Outcome, Principal, SsoCommand},
     http::{
@@ -29,6 +21,12 @@ use crate::{
     },
     model::{Name, Role, SsoRuleSpec, Token, TokenId},
     oidc::{self, JwtError, MAX_JWT_BYTES, SignIn},
+    openapi::parameters::{Excluding, Expecting, Fresh, Keyed, Paged, UnlessKnown},
+    request::{
+        context::{Origin, json},
+        freshness::{LIST, READ},
+        write::Accepted,
+    },
     security::{self, Action, ApiToken},
     state,
 };
@@ -36,9 +34,9 @@ use crate::{
 const AT: &str = "/api/v1/sso/rules/";
 
 /// The sign-ins that one address may attempt: per second, and in a burst.
-pub(in crate::api) const ATTEMPTS: (u64, u64) = (10, 100);
+pub(crate) const ATTEMPTS: (u64, u64) = (10, 100);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete, providers, sign_in)
 }
 

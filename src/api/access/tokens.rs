@@ -14,14 +14,7 @@ use super::{
     new_tokens::{end_of, gone, shown_once},
 };
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed, Paged},
-        request::{
-            context::RequestContext,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{
         CallerTokenRequest, Changed, DEFAULT_CALLER_RATE, List, NewToken, ScopedTokenRequest, TokenView,
     },
@@ -31,11 +24,16 @@ use crate::{
         CallerScope, MAX_GATEWAY_PATTERNS, Name, ObjectKind, Revision, Role, Scope, Token, TokenId,
         hub::AddressPattern,
     },
+    openapi::parameters::{Fresh, Keyed, Paged},
+    request::{
+        context::RequestContext,
+        resource::{self, Named, Resource},
+    },
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, create, create_caller, revoke)
 }
 
@@ -126,7 +124,7 @@ async fn admit_issuer(app: &App, request: Request) -> Result<RequestContext, Pro
         Paged,
     ),
     responses((status = 200, body = List<TokenView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = admit_issuer(&app, request).await?;
     let params = call.params(Token::LIST)?;
     let paging = Paging::of(&params)?;
@@ -146,7 +144,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 404, description = "`not_found`: there is no such namespace"), (status = 409, description = "`already_exists`: the name is taken; \
         `quota_exceeded`: there are too many tokens; `busy`: this request was already processed, and its token cannot be \
         shown again")))]
-pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Admin).await?;
     issue(&app, call, |asked: ScopedTokenRequest| match asked.role {
         Role::Caller => Err(Problem::new(

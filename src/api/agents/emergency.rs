@@ -9,11 +9,7 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed, Paged, Tried},
-        request::{freshness::READ, names::fresh_id},
-    },
+    App, Routes,
     api_types::{
         EmergencyResumed, EmergencyStopPreview, EmergencyStopRequest, EmergencyStopStatus, EmergencyStopView,
         EmergencyStopped, List, UnreachableReplica,
@@ -23,6 +19,8 @@ use crate::{
     model::{
         Constraints, Desired, EmergencyStop, EmergencyStopId, MAX_EMERGENCY_REASON, Revision, text::sanitize,
     },
+    openapi::parameters::{Fresh, Keyed, Paged, Tried},
+    request::{freshness::READ, names::fresh_id},
     security::Action,
     state,
     task::run_blocking,
@@ -33,7 +31,7 @@ const AT: &str = "/api/v1/emergency-stops/";
 /// The maximum number of agents or replicas that a response names.
 const NAMED: usize = 100;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: create, list, get, resume)
 }
 

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    api::App,
+    App,
     engine::{PoolEngine, RegistryLogin},
     http::{Code, Problem, params::Params},
     model::{Agent, AgentSpec, Engine, EngineState, Scope, SpecError, UPLOAD_REGISTRY, registry_of},

@@ -9,15 +9,7 @@ use axum::{
 
 use super::reasons::Reasons;
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, InNamespace, Limited, Paged, Selected, UnlessKnown},
-        request::{
-            cached,
-            read::View,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{AgentView, GenerationView, List, PlacementExplanation, hide_environment},
     command::Outcome,
     http::{
@@ -25,15 +17,22 @@ use crate::{
         params::{Paging, Params},
     },
     model::{Agent, AgentId, Name, ObjectKind, Revision, Scope},
+    openapi::parameters::{Fresh, InNamespace, Limited, Paged, Selected, UnlessKnown},
     plan,
+    request::{
+        cached,
+        read::View,
+        resource::{self, Named, Resource},
+    },
     security::Action,
     state::{self, ReplicaStatus},
+    views,
 };
 
 /// The parameters of an explanation.
 const EXPLAIN: &[&str] = &["consistency", "min_revision", "limit"];
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, explain, history)
 }
 
@@ -89,7 +88,7 @@ impl Resource for Agent {
     }
 
     fn view(&self, state: &state::State) -> AgentView {
-        AgentView::new(self, state)
+        views::agent(self, state)
     }
 
     fn completer(state: &state::State) -> impl FnMut(&mut AgentView) {
@@ -132,7 +131,7 @@ impl Named for Agent {
         Selected,
     ),
     responses((status = 200, body = List<AgentView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::list::<Agent>(&app, request).await
 }
 
@@ -149,7 +148,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     ),
     responses((status = 200, body = AgentView), (status = 304, description = "The version matches \
         `If-None-Match`"), (status = 404, description = "`not_found`: there is no such agent")))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Agent>(&app, request).await
 }
 
@@ -210,7 +209,7 @@ pub(super) fn explanation(
     operation_id = "agents.history",
     params(("name" = Name, Path, description = "name or id"), Fresh),
     responses((status = 200, body = List<GenerationView>), (status = 404, description = "`not_found`: there is no such agent")))]
-pub(in crate::api) async fn history(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn history(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["consistency", "min_revision"])?;
@@ -249,11 +248,7 @@ pub(in crate::api) async fn history(State(app): State<App>, request: Request) ->
 ///
 /// # Errors
 /// `not_found`, `invalid_parameter`.
-pub(in crate::api) fn replica_named(
-    view: &View,
-    name: &Name,
-    params: &Params,
-) -> Result<ReplicaStatus, Problem> {
+pub(crate) fn replica_named(view: &View, name: &Name, params: &Params) -> Result<ReplicaStatus, Problem> {
     let asked: u64 = params.parse("replica", "a number")?.unwrap_or(1);
     let agent = resource::named::<Agent>(view, name)?;
     let id = agent.replica_ids().find(|id| u64::from(id.ordinal) == asked);

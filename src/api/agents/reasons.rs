@@ -9,16 +9,17 @@ use crate::{
     model::{Agent, AgentKind, AgentState, ContainerState, Desired, text::without_output},
     plan::{Wait, Waits},
     state::State,
+    views,
 };
 
 /// Completes the agents of one answer.
-pub(in crate::api) struct Reasons<'a> {
+pub(crate) struct Reasons<'a> {
     state: &'a State,
     waits: Waits<'a>,
 }
 
 impl<'a> Reasons<'a> {
-    pub(in crate::api) fn new(state: &'a State) -> Self {
+    pub(crate) fn new(state: &'a State) -> Self {
         Self {
             state,
             waits: Waits::new(state),
@@ -26,13 +27,13 @@ impl<'a> Reasons<'a> {
     }
 
     /// Leaves a view as it is that shows another version than the state has, as one from Redis may.
-    pub(in crate::api) fn complete(&mut self, view: &mut AgentView) {
+    pub(crate) fn complete(&mut self, view: &mut AgentView) {
         let known = self.state.agent(view.id);
         let Some(agent) = known.filter(|agent| agent.version == view.version) else {
             return;
         };
         let remedy = self.tell_waiting(agent, &mut view.replicas);
-        if let Some(telling) = ReplicaView::telling(&view.replicas) {
+        if let Some(telling) = views::most_urgent(&view.replicas) {
             view.reason = self.with_next_step(agent, telling, remedy);
         }
         for replica in &mut view.replicas {
@@ -41,13 +42,13 @@ impl<'a> Reasons<'a> {
     }
 
     /// Returns the reason of an agent, given only the replica that most needs attention.
-    pub(in crate::api) fn of_agent(&mut self, agent: &'a Agent, telling: &mut ReplicaView) -> String {
+    pub(crate) fn of_agent(&mut self, agent: &'a Agent, telling: &mut ReplicaView) -> String {
         let remedy = self.tell_waiting(agent, slice::from_mut(telling));
         self.with_next_step(agent, telling, remedy)
     }
 
     /// Gives a waiting replica its current reason.
-    pub(in crate::api) fn complete_replica(&mut self, agent: &'a Agent, replica: &mut ReplicaView) {
+    pub(crate) fn complete_replica(&mut self, agent: &'a Agent, replica: &mut ReplicaView) {
         self.tell_waiting(agent, slice::from_mut(replica));
         self.mark_for_team(agent, &mut replica.reason);
     }
@@ -67,7 +68,7 @@ impl<'a> Reasons<'a> {
                 .emergency_stop(agent, telling)
                 .or_else(|| way_out(agent, telling)),
         };
-        let mut reason = telling.as_reason_of(agent.replicas.len());
+        let mut reason = views::agent_reason(telling, agent.replicas.len());
         let skipped = agent.runs.as_ref().map_or(0, |runs| runs.skipped);
         if skipped > 0 && !agent.is_between_runs() {
             reason += &format!("; later runs skipped: {skipped}");

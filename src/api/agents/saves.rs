@@ -9,11 +9,7 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{FromOffset, InSave, Keyed, Paged},
-        request::resource::{self, Named},
-    },
+    App, Routes,
     api_types::{CheckpointView, ConfigBytes, RestoreRequest, RestoreView, SavedFiles},
     command::{CheckpointCommand, Command, Outcome},
     http::{
@@ -26,12 +22,14 @@ use crate::{
         save::{SaveChoice, Segment},
         text::sanitize,
     },
+    openapi::parameters::{FromOffset, InSave, Keyed, Paged},
+    request::resource::{self, Named},
     security::Action,
     state,
     task::run_blocking,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: restore, list, download)
 }
 

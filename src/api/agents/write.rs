@@ -13,27 +13,26 @@ use serde_json::json;
 
 use super::{images::with_digest, read::explanation};
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Keyed, Tried},
-        released::Release,
-        request::{
-            context::RequestContext,
-            names::fresh_id,
-            quotas,
-            read::View,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
     command::{AgentCommand, AgentEdit, Command, Precondition},
     http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::QuotaPermit},
     model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
-    plan, state,
+    openapi::parameters::{Expecting, Keyed, Tried},
+    plan,
+    released::Release,
+    request::{
+        context::RequestContext,
+        names::fresh_id,
+        quotas,
+        read::View,
+        resource::{self, Named, Resource},
+    },
+    state,
     task::run_blocking,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: deploy, update, scale, rollback, restart, start, stop, pause, resume, delete)
 }
 
@@ -52,7 +51,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
             `expose` is not allowed; `quota_exceeded`: there are too many agents"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
     ))]
-pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn deploy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
     precondition::none(change.call.headers())?;
     let (spec, body) = change.spec().await?;
@@ -87,7 +86,7 @@ pub(in crate::api) async fn deploy(State(app): State<App>, request: Request) -> 
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
     let (mut spec, body) = change.spec().await?;
     if let Some(release) = Release::of_call(&change.call) {
@@ -192,7 +191,7 @@ pub(super) async fn restart(State(app): State<App>, request: Request) -> Result<
         (status = 409, description = "`busy`: the agent is still stopping, is being deleted, or is covered by an emergency stop"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn start(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Running)).await
 }
 
@@ -259,7 +258,7 @@ pub(super) async fn resume(State(app): State<App>, request: Request) -> Result<R
         (status = 404, description = "`not_found`: there is no such agent"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     without_body(app, request, desire(Desired::Removed)).await
 }
 

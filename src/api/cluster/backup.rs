@@ -11,11 +11,7 @@ use axum::{
 use futures::{StreamExt, stream};
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed},
-        request::freshness::READ,
-    },
+    App, Routes,
     api_types::{
         BackupDestinationView, BackupFailureView, BackupFileView, BackupStatus, Changed, Check, ConfigBytes,
     },
@@ -24,11 +20,13 @@ use crate::{
     command::{BackupCommand, ClusterCommand, Command},
     http::{Code, Problem, precondition},
     model::{BackupDestination, BackupRecords, Timestamp},
+    openapi::parameters::{Fresh, Keyed},
+    request::freshness::READ,
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: save, status, start)
 }
 

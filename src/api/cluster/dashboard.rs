@@ -1,6 +1,6 @@
 //! Serves the files of the dashboard at `/ui/`. They contain no data, and need no token.
 //!
-//! A release build embeds the folder `dashboard/`. A debug build reads it from the source tree on each request.
+//! A release build embeds the folder `src/dashboard/`. A debug build reads it from the source tree on each request.
 
 use axum::{
     body::Body,
@@ -13,12 +13,12 @@ use data_encoding::HEXLOWER;
 use rust_embed::Embed;
 
 use crate::{
-    api::{App, Routes},
+    App, Routes,
     http::{Code, Problem, semantics::StaticFile},
 };
 
 #[derive(Embed)]
-#[folder = "../../dashboard/"]
+#[folder = "../dashboard/"]
 struct Files;
 
 const ROOT: &str = "/ui/";
@@ -29,7 +29,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'";
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .route("/ui", get(async || Redirect::permanent(ROOT)))
         .route(ROOT, get(serve))

@@ -9,22 +9,20 @@ use axum::{
 use bytes::Bytes;
 
 use crate::{
-    api::{
-        App, Routes,
-        cluster::queries::filters::{AnyOf, TextFilter},
-        openapi::parameters::{EventSearch, Fresh, InNamespace, Kind, LastEvent, Paged},
-        released::Release,
-        request::{
-            read::View,
-            watch::{self, Ended, Source, Watch},
-        },
-    },
+    App, Routes,
     api_types::{Bookmark, EventView, List, StreamMessage},
+    cluster::queries::filters::{AnyOf, TextFilter},
     http::{
         Code, Problem,
         params::{Paging, Params, write_continue},
     },
     model::{Event, EventId, EventType, Name, ObjectKind, Scope, Subject, Tables, text::without_output},
+    openapi::parameters::{EventSearch, Fresh, InNamespace, Kind, LastEvent, Paged},
+    released::Release,
+    request::{
+        read::View,
+        watch::{self, Ended, Source, Watch},
+    },
     security::Action,
     state,
 };
@@ -51,7 +49,7 @@ const ASKED: &[&str] = &[
 const AT_ONCE: usize = 1000;
 const BYTES_AT_ONCE: usize = 64 << 10;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list)
 }
 
@@ -163,7 +161,7 @@ fn subject(id: &str) -> Option<Subject> {
     responses((status = 200, description = "A page of events; with `watch`, an event stream",
             content((List<EventView> = "application/json"), (StreamMessage = "text/event-stream"))),
         (status = 410, description = "`events_gone`: the events are no longer retained; all events after `oldest` are available")))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(ASKED)?;
     let wanted = EventFilter {

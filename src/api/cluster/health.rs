@@ -21,7 +21,7 @@ const NO_QUORUM: &str =
     "start the managers that are down, and check that they can reach each other's peer ports";
 
 /// The checks, for whoever knows whether a quorum confirms the leader. Certificates are checked where the CA's end is given.
-pub(in crate::api) fn health_of(
+pub(crate) fn health_of(
     state: &State,
     status: &Status,
     managers: &[ManagerView],
@@ -64,7 +64,7 @@ pub(in crate::api) fn health_of(
 }
 
 /// Adds the monitor's checks, and keeps those of `set`. The agents come first, and then the possible causes.
-pub(in crate::api) fn complete(mut health: Health, report: &Report, set: CheckSet) -> Health {
+pub(crate) fn complete(mut health: Health, report: &Report, set: CheckSet) -> Health {
     health.checks.extend_from_slice(&report.checks);
     if set == CheckSet::All {
         health

@@ -14,11 +14,7 @@ use super::{
     settings::settings_checks,
 };
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::Local,
-        request::{cached, context, freshness::only_local, headers::QUORATE_SOURCE},
-    },
+    App, Routes,
     api_types::{
         BackupStatus, BlobUsage, CacheView, Changed, CheckSet, ClusterStatus, Finalized, Health, List,
         ManagerView, MassSilenceView, TransferRequest,
@@ -28,17 +24,19 @@ use crate::{
     consensus::{DEADLINE, MembershipError, ReadError},
     http::{Code, Problem, precondition},
     model::{ManagerId, Scope},
+    openapi::parameters::Local,
+    request::{cached, context, freshness::only_local, headers::QUORATE_SOURCE},
     security::Action,
     state,
     task::run_blocking,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: status, health, managers, remove_manager, transfer, finalize)
 }
 
 /// Says that an answer is what this manager sees.
-pub(in crate::api) fn local(mut response: Response) -> Response {
+pub(crate) fn local(mut response: Response) -> Response {
     response
         .headers_mut()
         .insert(QUORATE_SOURCE, HeaderValue::from_static("local"));
@@ -53,7 +51,7 @@ pub(in crate::api) fn local(mut response: Response) -> Response {
     operation_id = "cluster.status",
     params(Local),
     responses((status = 200, body = ClusterStatus)))]
-pub(in crate::api) async fn status(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn status(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
     let (status, managers) = app.roll_call().take().await;
@@ -118,7 +116,7 @@ fn cache_view(reader: &Reader) -> CacheView {
         Local,
     ),
     responses((status = 200, body = Health)))]
-pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn health(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let params = call.params(&["consistency", "checks"])?;
     only_local(&params)?;
@@ -178,7 +176,7 @@ pub(in crate::api) async fn health(State(app): State<App>, request: Request) -> 
     operation_id = "cluster.managers",
     params(Local),
     responses((status = 200, body = List<ManagerView>)))]
-pub(in crate::api) async fn managers(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn managers(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     only_local(&call.params(&["consistency"])?)?;
     let (_, items) = app.roll_call().take().await;
@@ -278,7 +276,7 @@ pub(super) async fn transfer(State(app): State<App>, request: Request) -> Result
         (status = 503, description = "`no_quorum`: no leader accepted the request; nothing was changed"),
         (status = 504, description = "`outcome_unknown`: check whether the change took effect before you retry"),
     ))]
-pub(in crate::api) async fn finalize(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn finalize(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     precondition::none(call.headers())?;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, time::Instant};
 
 use crate::{
-    api::{Deps, PeerQueries},
+    Deps, PeerQueries,
     api_types::{DiskView, ManagerView},
     blobs::{BlobCounts, Blobs},
     consensus::{Consensus, ManagerStatus, Status},
@@ -77,7 +77,7 @@ struct Round {
 }
 
 /// Polls the other managers for their status, and responds to their polls.
-pub(in crate::api) struct MemberStatusPoller {
+pub(crate) struct MemberStatusPoller {
     consensus: Consensus,
     credentials: Arc<Credentials>,
     blobs: Arc<Blobs>,
@@ -88,7 +88,7 @@ pub(in crate::api) struct MemberStatusPoller {
 
 impl MemberStatusPoller {
     /// From here on other managers are answered.
-    pub(in crate::api) fn start(
+    pub(crate) fn start(
         Deps {
             consensus,
             credentials,
@@ -115,7 +115,7 @@ impl MemberStatusPoller {
     }
 
     /// The status, and its managers as they are after this call began.
-    pub(in crate::api) async fn take(&self) -> (Status, Vec<ManagerView>) {
+    pub(crate) async fn take(&self) -> (Status, Vec<ManagerView>) {
         let mut heard = self.round().await;
         let status = self.consensus.status();
         heard.insert(status.id, PollResult::Said(self.report()));
@@ -182,7 +182,7 @@ impl MemberStatusPoller {
 }
 
 /// The managers by what raft knows alone.
-pub(in crate::api) fn unasked(status: &Status) -> Vec<ManagerView> {
+pub(crate) fn unasked(status: &Status) -> Vec<ManagerView> {
     let managers = status.managers.values();
     managers
         .map(|manager| view(manager, status.leader, PollResult::Nothing))

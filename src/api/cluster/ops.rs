@@ -10,15 +10,12 @@ use axum::{
 };
 use tokio::time::Instant;
 
-use crate::{
-    api::{App, Routes},
-    security::Action,
-};
+use crate::{App, Routes, security::Action};
 
 /// How long a confirmed read may take before this manager calls itself not ready.
 const READY_WITHIN: Duration = Duration::from_secs(1);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: livez, readyz, metrics, openapi, docs, home)
 }
 
@@ -79,7 +76,7 @@ pub(super) async fn readyz(State(app): State<App>, _: Request) -> Response {
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]
-pub(in crate::api) async fn metrics(State(app): State<App>, request: Request) -> Response {
+pub(crate) async fn metrics(State(app): State<App>, request: Request) -> Response {
     // An expired token must not silence the alerts, so it counts as none.
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
     let sees_names = has_token && app.admit(request, Action::Read).await.is_ok();
@@ -100,7 +97,7 @@ pub(in crate::api) async fn metrics(State(app): State<App>, request: Request) ->
 #[utoipa::path(get, path = "/api/v1/openapi.json", tag = "ops",
     operation_id = "ops.openapi", security(()),
     responses((status = 200, description = "OpenAPI 3.1", content_type = "application/json")))]
-pub(in crate::api) async fn openapi(State(app): State<App>, _: Request) -> Response {
+pub(crate) async fn openapi(State(app): State<App>, _: Request) -> Response {
     text(StatusCode::OK, "application/json", app.openapi())
 }
 

@@ -15,17 +15,15 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
-        request::freshness::READ,
-    },
+    App, Routes,
     api_types::{Changed, Check, SettingsRequest, SettingsView},
     backup_store::{Bucket, S3Access},
     command::{ClusterCommand, Command},
     config::{S3Config, SecretString, is_known_setting, is_secret_setting, validate_settings},
     http::{Code, Problem, precondition},
     model::{BackupKind, ManagerId, Name, SettingChange, SettingsReport, error_chain},
+    openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+    request::freshness::READ,
     security::Action,
     state,
     task::spawn_boxed,
@@ -36,7 +34,7 @@ const HIDDEN: &str = "(hidden)";
 /// The time limit for the test of a new bucket.
 const BUCKET_TEST: Duration = Duration::from_secs(30);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, change)
 }
 

@@ -11,11 +11,12 @@ use axum::{
 };
 
 use crate::{
-    api::{App, Routes, openapi::parameters::Fresh},
+    App, Routes,
     api_types::{AgentNode, ContainerNode, EngineNode, ManagerEdge, ManagerNode, NetworkNode, Topology},
     consensus::Status,
     http::Problem,
     model::{Container, ContainerId, Engine, EngineId, ManagerId, Neighbours, Placement, RoundTrip},
+    openapi::parameters::Fresh,
     peers::PeerResponses,
     security::Action,
     state,
@@ -23,7 +24,7 @@ use crate::{
 
 const TOPOLOGY: &[&str] = &["consistency", "min_revision"];
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: topology)
 }
 
@@ -36,7 +37,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         Fresh,
     ),
     responses((status = 200, body = Topology)))]
-pub(in crate::api) async fn topology(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn topology(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let view = app.view(&call.params(TOPOLOGY)?).await?;
     let (neighbours, status) = tokio::join!(poll_neighbours(&app), polled_status(&app));
@@ -65,7 +66,7 @@ pub(super) async fn polled_status(app: &App) -> Status {
 }
 
 /// The graph as the state has it: sessions are where their records say, and nothing is measured.
-pub(in crate::api) fn registered(state: &state::State, status: &Status) -> Topology {
+pub(crate) fn registered(state: &state::State, status: &Status) -> Topology {
     let unasked = status.managers.keys().copied().collect();
     Topology {
         unanswered: Vec::new(),

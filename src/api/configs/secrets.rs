@@ -9,21 +9,20 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Excluding, Expecting, Fresh, InNamespace, Keyed, Paged},
-        request::{context::Origin, freshness::NAMESPACED_LIST, write::Accepted},
-    },
+    App, Routes,
     api_types::{Changed, ConfigBytes, List, SecretView},
     command::{Command, SecretCommand},
     http::{Code, Problem, params::Paging, precondition},
     model::{MAX_SECRET_BYTES, Name, Sealed, error_chain},
+    openapi::parameters::{Excluding, Expecting, Fresh, InNamespace, Keyed, Paged},
+    request::{context::Origin, freshness::NAMESPACED_LIST, write::Accepted},
     security::Action,
+    views,
 };
 
 const AT: &str = "/api/v1/secrets/";
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, put, delete)
 }
 
@@ -34,7 +33,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     operation_id = "secrets.list",
     params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<SecretView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
@@ -45,7 +44,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         view.state.secrets_in(&view.scope, after.as_ref()),
         |_, _| None,
         |secret| secret.name.to_string(),
-        |secret| SecretView::within(secret, &view.state, &call.caller.scope),
+        |secret| views::secret(secret, &view.state, &call.caller.scope),
     ))
 }
 
@@ -62,7 +61,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
         (status = 413, description = "`too_large`: the value exceeds 64 KiB"),
     ))]
-pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
@@ -119,7 +118,7 @@ async fn seal(app: &App, name: &Name, value: &[u8]) -> Result<Sealed, Problem> {
         (status = 409, description = "`busy`: an agent references the secret"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
@@ -144,7 +143,7 @@ async fn write(app: &App, origin: Origin, name: &Name, command: SecretCommand) -
     let scope = origin.by.scope().cloned().unwrap_or_default();
     let written = app.write(origin, Command::Secret(command), |state| {
         let secret = state.secret(name).filter(|_| scope.covers(name))?;
-        let shown = SecretView::within(secret, state, &scope);
+        let shown = views::secret(secret, state, &scope);
         Some((secret.version, serde_json::json!(shown)))
     });
     written.await

@@ -10,13 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{
-            Excluding, Expecting, Fresh, InNamespace, Keyed, LastValue, Paged, UnlessKnown,
-        },
-        request::{freshness::NAMESPACED_LIST, headers::QUORATE_REVISION, watch},
-    },
+    App, Routes,
     api_types::{Changed, ConfigBytes, ConfigPut, ConfigValue, ConfigView, List, StreamMessage},
     command::{Command, ConfigCommand, Outcome},
     http::{
@@ -26,6 +20,8 @@ use crate::{
         semantics,
     },
     model::{Config, MAX_CONFIG_BYTES, MAX_CONTENT_TYPE_BYTES, Name, Revision, Scope},
+    openapi::parameters::{Excluding, Expecting, Fresh, InNamespace, Keyed, LastValue, Paged, UnlessKnown},
+    request::{freshness::NAMESPACED_LIST, headers::QUORATE_REVISION, watch},
     security::Action,
     state,
 };
@@ -36,7 +32,7 @@ const AT: &str = "/api/v1/configs/";
 /// The parameters of a read of one config.
 const GET: &[&str] = &["consistency", "min_revision", "watch"];
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
 }
 
@@ -47,7 +43,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
 ///
 /// # Errors
 /// The request, when it is another call.
-pub(in crate::api) async fn at_once(app: &App, request: Request) -> Result<Response, Request> {
+pub(crate) async fn at_once(app: &App, request: Request) -> Result<Response, Request> {
     let path = request.uri().path();
     let is_ours = path
         .strip_prefix(AT)
@@ -74,7 +70,7 @@ fn absent(name: &Name) -> Problem {
         Paged,
     ),
     responses((status = 200, body = List<ConfigView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(NAMESPACED_LIST)?;
     let paging = Paging::of(&params)?;
@@ -112,7 +108,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such config"),
     ))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     // Who may change a value may see it.
     let call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
@@ -184,7 +180,7 @@ fn kind(content_type: &str) -> HeaderValue {
         (status = 409, description = "`quota_exceeded`: the total size of all configs would exceed 1 GiB"),
         (status = 413, description = "`too_large`: the value exceeds 256 KiB"),
     ))]
-pub(in crate::api) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn put(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;
@@ -235,7 +231,7 @@ fn current(state: &state::State, scope: &Scope, name: &Name) -> Option<(Revision
 }
 
 /// The Content-Type to keep with the value.
-pub(in crate::api) fn content_type(headers: &HeaderMap) -> Result<String, Problem> {
+pub(crate) fn content_type(headers: &HeaderMap) -> Result<String, Problem> {
     let Some(given) = headers.get(header::CONTENT_TYPE) else {
         return Ok("application/octet-stream".to_owned());
     };
@@ -276,7 +272,7 @@ pub(in crate::api) fn content_type(headers: &HeaderMap) -> Result<String, Proble
         (status = 404, description = "`not_found`: there is no such config"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(AT)?;
     call.params(&[])?;

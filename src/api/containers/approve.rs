@@ -20,23 +20,21 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        access::{
-            auth::clock,
-            new_tokens::{GONE, NewTokens},
-        },
-        openapi::parameters::{Expecting, Keyed},
-        request::{
-            names::fresh_id,
-            resource::{self, Named},
-        },
+    App, Routes,
+    access::{
+        auth::clock,
+        new_tokens::{GONE, NewTokens},
     },
     api_types::{ApproveRequest, Approved},
     command::{Command, ContainerCommand, Outcome},
     http::{Code, Problem, precondition},
     model::{Container, ContainerId, ContainerState, JoinRole, JoinToken, JoinTokenId, Labels, Name},
+    openapi::parameters::{Expecting, Keyed},
     probe::{Opened, ProbeError},
+    request::{
+        names::fresh_id,
+        resource::{self, Named},
+    },
     security::Action,
     state,
 };
@@ -44,7 +42,7 @@ use crate::{
 /// How long the token is good: the candidate uses it at once.
 const TOKEN_LIFE: Duration = Duration::from_secs(600);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: approve)
 }
 
@@ -68,7 +66,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
             are too many join tokens"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn approve(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn approve(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
     let name: Name = call.name_in(Container::AT)?;
     call.params(&[])?;

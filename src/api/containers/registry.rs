@@ -9,23 +9,21 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, Paged, Selected, UnlessKnown},
-        request::{
-            cached,
-            freshness::LABELLED_LIST,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{Changed, ContainerRequest, ContainerView, CordonRequest, Created, LabelRequest, List},
     command::{Command, ContainerCommand, Outcome},
     http::Problem,
     model::{Container, ContainerId, Name, Networks, ObjectKind, Resources, Revision, Scope},
+    openapi::parameters::{Expecting, Fresh, Keyed, Paged, Selected, UnlessKnown},
+    request::{
+        cached,
+        freshness::LABELLED_LIST,
+        resource::{self, Named, Resource},
+    },
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, register, get, remove, cordon, uncordon, label, limit)
 }
 
@@ -132,7 +130,7 @@ impl Named for Container {
         Selected,
     ),
     responses((status = 200, body = List<ContainerView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::list::<Container>(&app, request).await
 }
 
@@ -169,7 +167,7 @@ pub(super) async fn register(State(app): State<App>, request: Request) -> Result
     ),
     responses((status = 200, body = ContainerView), (status = 304, description = "The version matches \
         `If-None-Match`"), (status = 404, description = "`not_found`: there is no such container")))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Container>(&app, request).await
 }
 
@@ -189,7 +187,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 409, description = "`busy`: the container still has agents"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Container>(&app, request, StatusCode::OK, |id, condition| {
         Command::Container(ContainerCommand::Remove { id, condition })
     })
@@ -263,7 +261,7 @@ pub(super) async fn uncordon(State(app): State<App>, request: Request) -> Result
         (status = 404, description = "`not_found`: there is no such container"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn label(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn label(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::replace::<Container, LabelRequest>(&app, request, StatusCode::OK, |id, condition, asked| {
         Command::Container(ContainerCommand::Label {
             id,
@@ -291,7 +289,7 @@ pub(in crate::api) async fn label(State(app): State<App>, request: Request) -> R
         (status = 404, description = "`not_found`: there is no such container"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn limit(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn limit(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::replace::<Container, Resources>(&app, request, StatusCode::OK, |id, condition, capacity| {
         Command::Container(ContainerCommand::Limit {
             id,

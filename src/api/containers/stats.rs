@@ -12,16 +12,14 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::clock,
-        openapi::parameters::Fresh,
-        request::resource::{self, Named},
-    },
+    App, Routes,
+    access::auth::clock,
     api_types::{ContainerStats, SampleView},
     http::{Code, Problem},
     model::{Container, ManagerId, Name, SampleHistory, Timestamp},
+    openapi::parameters::Fresh,
     peers::PeerResponses,
+    request::resource::{self, Named},
     security::Action,
 };
 
@@ -30,7 +28,7 @@ const STATS: &[&str] = &["consistency", "min_revision", "since"];
 /// How far the clock of who asks may be ahead.
 const SKEW: Duration = Duration::from_secs(60);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: stats)
 }
 
@@ -43,7 +41,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         Fresh,
     ),
     responses((status = 200, body = ContainerStats), (status = 404, description = "`not_found`: there is no such container")))]
-pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn stats(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let name: Name = call.name_in(Container::AT)?;
     let params = call.params(STATS)?;
@@ -60,7 +58,7 @@ pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> R
 }
 
 /// A moment that has come.
-pub(in crate::api) fn past(moment: Timestamp, now: Timestamp) -> Result<Timestamp, Problem> {
+pub(crate) fn past(moment: Timestamp, now: Timestamp) -> Result<Timestamp, Problem> {
     if moment <= now.after(SKEW) {
         return Ok(moment);
     }

@@ -7,19 +7,17 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed},
-        request::{freshness::READ, names::fresh_id},
-    },
+    App, Routes,
     api_types::{Changed, DiscoveryView, FindingView, ScanRequest, ScanView, StartScanResponse},
     command::{Command, DiscoveryCommand, Outcome},
     http::{Code, Problem, precondition},
     model::{ScanId, ScanPlan},
+    openapi::parameters::{Fresh, Keyed},
+    request::{freshness::READ, names::fresh_id},
     security::Action,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, scan, cancel)
 }
 
@@ -32,7 +30,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         Fresh,
     ),
     responses((status = 200, body = DiscoveryView)))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let view = app.view(&call.params(READ)?).await?;
     let state = &view.state;
@@ -107,7 +105,7 @@ pub(super) async fn scan(State(app): State<App>, request: Request) -> Result<Res
         (status = 404, description = "`not_found`: there is no such scan"),
         (status = 409, description = "`busy`: the scan has already finished"),
     ))]
-pub(in crate::api) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
     let id: ScanId = call.name_in("/api/v1/discovery/scans/")?;
     call.params(&[])?;

@@ -10,20 +10,18 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
-        request::freshness::READ,
-    },
+    App, Routes,
     api_types::{Changed, ImagePolicyView, ProjectList, ProjectMove},
     command::{Command, PoolCommand},
     http::{Problem, precondition},
     model::{ImagePolicy, Name},
+    openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+    request::freshness::READ,
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, set, projects, move_project)
 }
 
@@ -46,7 +44,7 @@ fn policy_view(state: &state::State) -> ImagePolicyView {
         (status = 200, body = ImagePolicyView),
         (status = 304, description = "The version matches `If-None-Match`"),
     ))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;
@@ -74,7 +72,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current policy"),
         (status = 422, description = "`invalid_spec`: the policy is not valid"),
     ))]
-pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
@@ -98,7 +96,7 @@ pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Res
         (status = 200, body = ProjectList),
         (status = 304, description = "The version matches `If-None-Match`"),
     ))]
-pub(in crate::api) async fn projects(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn projects(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;
@@ -122,10 +120,7 @@ pub(in crate::api) async fn projects(State(app): State<App>, request: Request) -
         (status = 200, body = Changed),
         (status = 409, description = "`busy`: the engine is not in the image policy, or a project to forget is in use"),
     ))]
-pub(in crate::api) async fn move_project(
-    State(app): State<App>,
-    request: Request,
-) -> Result<Response, Problem> {
+pub(crate) async fn move_project(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     let project = call.name_in("/api/v1/projects/")?;

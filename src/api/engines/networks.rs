@@ -13,20 +13,18 @@ use axum::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::Fresh,
-        request::{
-            context::{self, RequestContext},
-            freshness::READ,
-            names::absent,
-            read::View,
-        },
-    },
+    App, Routes,
     api_types::{List, NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
     engine::{Endpoint, EngineNetwork, NewNetwork},
     http::{Code, Problem, precondition},
     model::{Container, Engine, Name, NetworkName, ObjectKind},
+    openapi::parameters::Fresh,
+    request::{
+        context::{self, RequestContext},
+        freshness::READ,
+        names::absent,
+        read::View,
+    },
     security::Action,
 };
 
@@ -35,7 +33,7 @@ const ENGINES: &str = "/api/v1/engines/";
 /// The longest name besides its own that a container gets on a network, and how many of them.
 const ALIASES: (usize, usize) = (63, 16);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, create, remove, connect, disconnect)
 }
 
@@ -166,7 +164,7 @@ impl NetworkCall {
         (status = 502, description = "`engine_unreachable`: this manager cannot reach the engine; `engine_failed`: the engine \
             failed or sent an invalid response"),
     ))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let asked = NetworkCall::of(&app, request, Action::Read, READ).await?;
     let endpoint = asked.endpoint(&app);
     let respond = move |networks| listing(&asked, networks);
@@ -217,7 +215,7 @@ fn listing(asked: &NetworkCall, networks: Vec<EngineNetwork>) -> Response {
         (status = 504, description = "`outcome_unknown`: the engine did not respond, as can happen while it searches for a \
             missing driver; list the networks to check"),
     ))]
-pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut asked = NetworkCall::change(&app, request).await?;
     let wanted: NetworkRequest = asked.body().await?;
     let name = wanted.name.to_string();
@@ -250,7 +248,7 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
             failed or sent an invalid response"),
         (status = 504, description = "`outcome_unknown`: the engine did not respond; list the networks to check"),
     ))]
-pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let asked = NetworkCall::change(&app, request).await?;
     let network = asked.network()?;
     let name = network.to_string();

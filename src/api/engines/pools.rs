@@ -10,21 +10,19 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
-        released::Release,
-        request::resource::{self, Named, Resource},
-    },
+    App, Routes,
     api_types::{Changed, Created, HIDDEN, List, PoolState, PoolView, mark_admin_advice},
     command::{Command, Outcome, PoolCommand},
     http::{Problem, body},
     model::{HostInfo, Name, ObjectKind, Pool, PoolId, PoolSpec, Revision, Scope},
+    openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
+    released::Release,
+    request::resource::{self, Named, Resource},
     security::Action,
-    state,
+    state, views,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, create, get, update, delete)
 }
 
@@ -81,7 +79,7 @@ impl Resource for Pool {
     }
 
     fn view(&self, state: &state::State) -> PoolView {
-        PoolView::new(self, state)
+        views::pool(self, state)
     }
 
     fn veil(view: &mut PoolView) {
@@ -142,7 +140,7 @@ impl Named for Pool {
     operation_id = "pools.list",
     params(Fresh, Paged),
     responses((status = 200, body = List<PoolView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::list::<Pool>(&app, request).await
 }
 
@@ -161,7 +159,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
             there are too many pools"),
         (status = 422, description = "`invalid_spec`: the pool spec is not valid"),
     ))]
-pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn create(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::create::<Pool, Arc<PoolSpec>>(&app, request, |spec, id| {
         spec.check()?;
         Ok((spec.name.clone(), Command::Pool(PoolCommand::Create { id, spec })))
@@ -178,7 +176,7 @@ pub(in crate::api) async fn create(State(app): State<App>, request: Request) -> 
         (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such pool"),
     ))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::get::<Pool>(&app, request).await
 }
 
@@ -198,7 +196,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
         (status = 422, description = "`invalid_spec`: the pool spec is not valid"),
     ))]
-pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Pool::WRITE).await?;
     let (name, condition) = resource::to_change::<Pool>(&call)?;
     let (mut spec, body) = call.json::<Arc<PoolSpec>>().await?;
@@ -225,7 +223,7 @@ pub(in crate::api) async fn update(State(app): State<App>, request: Request) -> 
         (status = 404, description = "`not_found`: there is no such pool"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn delete(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let delete = |id, condition| Command::Pool(PoolCommand::Delete { id, condition });
     resource::change::<Pool>(&app, request, StatusCode::ACCEPTED, delete).await
 }

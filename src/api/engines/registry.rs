@@ -9,23 +9,21 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
-        request::{
-            cached,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{Changed, Created, EngineRequest, EngineView, List},
     command::{Command, EngineCommand, Outcome},
     http::Problem,
     model::{Engine, EngineId, EngineUrl, Name, ObjectKind, Revision},
+    openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
+    request::{
+        cached,
+        resource::{self, Named, Resource},
+    },
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, add, get, remove)
 }
 
@@ -90,7 +88,7 @@ impl Named for Engine {
         Paged,
     ),
     responses((status = 200, body = List<EngineView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::list::<Engine>(&app, request).await
 }
 
@@ -106,7 +104,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
     request_body = EngineRequest,
     responses((status = 201, body = Created), (status = 409, description = "`already_exists`: the name or address is taken; \
         `quota_exceeded`: there are too many engines")))]
-pub(in crate::api) async fn add(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn add(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let me = app.consensus().id();
     resource::create::<Engine, EngineRequest>(&app, request, |asked, id| {
         let name = asked.name.clone();
@@ -139,7 +137,7 @@ pub(in crate::api) async fn add(State(app): State<App>, request: Request) -> Res
     ),
     responses((status = 200, body = EngineView), (status = 304, description = "The version matches \
         `If-None-Match`"), (status = 404, description = "`not_found`: there is no such engine")))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     cached::get::<Engine>(&app, request).await
 }
 
@@ -159,7 +157,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 404, description = "`not_found`: there is no such engine"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
-pub(in crate::api) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn remove(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::change::<Engine>(&app, request, StatusCode::OK, |id, condition| {
         Command::Engine(EngineCommand::Remove { id, condition })
     })

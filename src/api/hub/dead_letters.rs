@@ -15,17 +15,8 @@ use axum::{
 
 use super::stats::OF_OWNER;
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::clock,
-        openapi::parameters::{Fresh, InNamespace, Keyed, OfOwner, Paged},
-        request::{
-            context::{self, Origin},
-            freshness::READ,
-            read::SCAN_AT_MOST,
-            write::Accepted,
-        },
-    },
+    App, Routes,
+    access::auth::clock,
     api_types::{DeadLetterView, DeadLettersChanged, DeadLettersRequest, List},
     command::{Command, HubCommand, Outcome, Principal},
     http::{
@@ -35,6 +26,13 @@ use crate::{
     model::{
         Name, Scope,
         hub::{DeadLetter, DeadReason, Delivery, HubErrorKind, MAX_BATCH},
+    },
+    openapi::parameters::{Fresh, InNamespace, Keyed, OfOwner, Paged},
+    request::{
+        context::{self, Origin},
+        freshness::READ,
+        read::SCAN_AT_MOST,
+        write::Accepted,
     },
     security::Action,
     state,
@@ -46,7 +44,7 @@ const AT: &str = "/api/v1/hub/dead-letters/";
 /// A page ends once its messages have so many bytes.
 const PAGE_BYTES: usize = 4 << 20;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, resend, purge)
 }
 
@@ -61,7 +59,7 @@ fn is_of(name: Option<&Name>, dead: &DeadLetter) -> bool {
     operation_id = "dead_letters.list", security(("token" = ["operator"])),
     params(OfOwner, InNamespace, Fresh, Paged),
     responses((status = 200, body = List<DeadLetterView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let params = app.admit_scoped(request, Action::Write).await?.params(OF_OWNER)?;
     let (paging, name) = (Paging::of(&params)?, params.parse::<Name>("name", "a name")?);
     let after = paging.after::<u64>()?;
@@ -97,7 +95,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 200, body = DeadLetterView),
         (status = 404, description = "`not_found`: there is no such dead letter"),
     ))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Write).await?;
     let not_a_number = |_| {
         Problem::new(

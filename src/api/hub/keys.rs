@@ -13,14 +13,7 @@ use axum::{
 use serde_json::value::RawValue;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, KeyFilters, Keyed, OfState, OnlyCreate, Paged},
-        request::{
-            read::SCAN_AT_MOST,
-            resource::{self, Named},
-        },
-    },
+    App, Routes,
     api_types::{Changed, KeyView, List, StateDetails, StatePut, StateRequest},
     command::{Command, HubCommand, KeyCommand, Outcome},
     http::{
@@ -32,6 +25,11 @@ use crate::{
         Agent, MAX_REPLICAS, Name, ReplicaId,
         hub::{Delivery, Key, MAX_STATE_BYTES, MailboxId, MessageView, StateOwner, StateValue, TimerView},
     },
+    openapi::parameters::{Expecting, Fresh, KeyFilters, Keyed, OfState, OnlyCreate, Paged},
+    request::{
+        read::SCAN_AT_MOST,
+        resource::{self, Named},
+    },
     security::Action,
     state::{self, KeyStore, Record, Usage},
 };
@@ -41,7 +39,7 @@ const MESSAGES_SHOWN: usize = 20;
 /// The largest state, and the JSON around it.
 const MAX_BODY_BYTES: usize = MAX_STATE_BYTES + 1024;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
 }
 

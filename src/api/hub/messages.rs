@@ -12,14 +12,9 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use crate::{
-    api::{
-        App, Routes,
-        cluster::activity::LongPoll,
-        openapi::parameters::{Keyed, OfInbox, ReplyWithin},
-        released::Release,
-        request::context::RequestContext,
-    },
+    App, Routes,
     api_types::{Changed, InboxRequest, MailboxPurged, PurgeMailboxRequest},
+    cluster::activity::LongPoll,
     command::{Command, HubCommand, Outcome},
     http::{
         Code, Problem, body,
@@ -32,6 +27,9 @@ use crate::{
             NackRequest, NewMessage, NewMessages, ReceiveRequest, ReceivedMessages, SendAck, SettledMessages,
         },
     },
+    openapi::parameters::{Keyed, OfInbox, ReplyWithin},
+    released::Release,
+    request::context::RequestContext,
     security::Action,
     state,
 };
@@ -41,7 +39,7 @@ const INBOXES: &str = "/api/v1/hub/inboxes/";
 /// A larger body is taken apart on a thread of its own, in bytes.
 const QUICKLY_READ: usize = 256 << 10;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: send, batch, ask, put_inbox, delete_inbox, purge_mailbox, receive, ack, nack, extend)
 }
 
@@ -136,7 +134,7 @@ async fn long_poll(
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
     ))]
-pub(in crate::api) async fn send(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn send(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Send, &["inbox"]).await
 }
 
@@ -154,7 +152,7 @@ pub(in crate::api) async fn send(State(app): State<App>, request: Request) -> Re
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: a payload exceeds its size limit, or the batch exceeds 10 MiB"),
     ))]
-pub(in crate::api) async fn batch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn batch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Batch, &["inbox"]).await
 }
 
@@ -175,7 +173,7 @@ pub(in crate::api) async fn batch(State(app): State<App>, request: Request) -> R
         (status = 502, description = "`request_failed`: the request used up its attempts, or was removed from its mailbox"),
         (status = 504, description = "`no_reply`: no reply arrived in time; the request may still be processed"),
     ))]
-pub(in crate::api) async fn ask(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn ask(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Request, &["inbox", "timeout"]).await
 }
 
@@ -334,6 +332,6 @@ pub(super) async fn nack(State(app): State<App>, request: Request) -> Result<Res
         (status = 200, body = SettledMessages),
         (status = 404, description = "`not_found`: there is no such inbox"),
     ))]
-pub(in crate::api) async fn extend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn extend(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     reading(&app, request, HubVerb::Extend).await
 }

@@ -10,12 +10,8 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::clock,
-        openapi::parameters::{Fresh, InNamespace, OfOwner, Paged},
-        request::freshness::{NAMESPACED_LIST, READ},
-    },
+    App, Routes,
+    access::auth::clock,
     api_types::{HubStats, List, MailboxView, TopicView},
     http::{
         Problem,
@@ -25,8 +21,10 @@ use crate::{
         Name, Scope,
         hub::{MailboxId, TopicPattern},
     },
+    openapi::parameters::{Fresh, InNamespace, OfOwner, Paged},
+    request::freshness::{NAMESPACED_LIST, READ},
     security::Action,
-    state,
+    state, views,
 };
 
 /// The parameters of a list that may be of one agent or inbox.
@@ -42,7 +40,7 @@ pub(super) const OF_OWNER: &[&str] = &[
 /// The subscribers that are named of one pattern.
 const NAMED: usize = 100;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: mailboxes, topics, stats)
 }
 
@@ -112,7 +110,7 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
         .and_then(|id| serde_json::to_string(id).ok());
     let shown = ids
         .iter()
-        .filter_map(|id| MailboxView::new(id, state.mailbox(id)?, state, now));
+        .filter_map(|id| views::mailbox(id, state.mailbox(id)?, state, now));
     Ok(view.json(&List {
         items: shown.collect(),
         next: last.map(|last| write_continue(&last)),
@@ -127,7 +125,7 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
     operation_id = "topics.list",
     params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<TopicView>)))]
-pub(in crate::api) async fn topics(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn topics(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let params = app
         .admit_scoped(request, Action::Read)
         .await?
@@ -173,12 +171,12 @@ pub(in crate::api) async fn topics(State(app): State<App>, request: Request) -> 
     operation_id = "hub.stats",
     params(Fresh),
     responses((status = 200, body = HubStats)))]
-pub(in crate::api) async fn stats(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn stats(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let params = app.admit_scoped(request, Action::Read).await?.params(READ)?;
     let view = app.view(&params).await?;
     if view.scope.is_cluster() {
-        return Ok(view.json(&HubStats::from(&*view.state)));
+        return Ok(view.json(&views::hub_stats(&view.state)));
     }
-    let scan = move || view.json(&HubStats::within(&view.state, &view.scope));
+    let scan = move || view.json(&views::hub_stats_within(&view.state, &view.scope));
     app.scanner().run(scan).await
 }

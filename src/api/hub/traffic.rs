@@ -11,19 +11,22 @@ use axum::{
 };
 
 use crate::{
-    api::{App, Routes, access::auth::Caller, openapi::parameters::Limited, request::context::json},
+    App, Routes,
+    access::auth::Caller,
     api_types::{HubTraffic, TrafficEnd, TrafficEndKind, TrafficPair, TrafficVolume},
     http::{
         Problem,
         params::{Paging, Params, refused},
     },
-    hub::{
-        Hub,
-        traffic::{Pair, TRAFFIC_MINUTES, TrafficQuery, TrafficReport, TrafficSource, Volume},
-    },
     model::{ManagerId, hub::Address},
+    openapi::parameters::Limited,
     peers::{ConnectionKind, Peers},
+    request::context::json,
     security::Action,
+};
+use quorate_manager::hub::Hub;
+use quorate_manager::hub::traffic::{
+    Pair, TRAFFIC_MINUTES, TrafficQuery, TrafficReport, TrafficSource, Volume,
 };
 
 const DEFAULT_MINUTES: u64 = 5;
@@ -31,12 +34,12 @@ const DEFAULT_MINUTES: u64 = 5;
 const MAX_FILTER: usize = 255;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: traffic)
 }
 
 /// Starts responding to the traffic queries of other managers.
-pub(in crate::api) fn answer_peers(peers: &Peers, hub: &Arc<Hub>) {
+pub(crate) fn answer_peers(peers: &Peers, hub: &Arc<Hub>) {
     peers.answer(
         ConnectionKind::FORWARD,
         hub,
@@ -60,7 +63,7 @@ pub(in crate::api) fn answer_peers(peers: &Peers, hub: &Arc<Hub>) {
         Limited,
     ),
     responses((status = 200, body = HubTraffic)))]
-pub(in crate::api) async fn traffic(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn traffic(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(&["minutes", "name", "search", "limit"])?;
     let (mut query, limit) = (query_of(&params)?, Paging::of(&params)?.limit);

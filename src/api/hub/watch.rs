@@ -12,24 +12,22 @@ use futures::{StreamExt, stream};
 use tokio::{sync::watch::Receiver, time::sleep};
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::Caller,
-        request::{
-            quotas,
-            watch::{KEEP_ALIVE, STILL_HERE, event_stream},
-        },
-    },
+    App, Routes,
+    access::auth::Caller,
     http::{Code, Problem, params::refused, quota::QuotaPermit},
-    hub::Watcher,
     model::{ObjectKind, Revision, Tables, hub::TopicPattern},
+    request::{
+        quotas,
+        watch::{KEEP_ALIVE, STILL_HERE, event_stream},
+    },
     security::Action,
 };
+use quorate_manager::hub::Watcher;
 
 /// The first comment. Who has read it misses nothing that is sent later.
 const BEGUN: Bytes = Bytes::from_static(b": watching\n\n");
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: watch)
 }
 
@@ -66,7 +64,7 @@ impl Watching {
     operation_id = "hub.watch", security(("token" = ["operator"])),
     params(("topic" = TopicPattern, Query, description = "the topic pattern, such as `market.>`")),
     responses((status = 200, description = "Server-sent events, each with a `MessageView`", content_type = "text/event-stream", body = String)))]
-pub(in crate::api) async fn watch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn watch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Write).await?;
     let params = call.params(&["topic"])?;
     let topics = params

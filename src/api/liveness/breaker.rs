@@ -7,20 +7,18 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
-        request::freshness::READ,
-    },
+    App, Routes,
     api_types::{BreakerView, Changed},
     command::{ClusterCommand, Command},
     http::{Problem, precondition},
     model::ContainerState,
+    openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+    request::freshness::READ,
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, lift)
 }
 
@@ -42,7 +40,7 @@ fn shown(state: &state::State) -> BreakerView {
         UnlessKnown,
     ),
     responses((status = 200, body = BreakerView), (status = 304, description = "The version matches `If-None-Match`")))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;

@@ -8,21 +8,19 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
-        released::Release,
-        request::freshness::READ,
-    },
+    App, Routes,
     api_types::{Changed, LivenessView, LivenessWindows},
     command::{ClusterCommand, Command},
     http::{Code, Problem, body, precondition},
     model::LivenessTimeouts,
+    openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
+    released::Release,
+    request::freshness::READ,
     security::Action,
     state,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: get, set)
 }
 
@@ -36,7 +34,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         UnlessKnown,
     ),
     responses((status = 200, body = LivenessView), (status = 304, description = "The version matches `If-None-Match`")))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let unless = precondition::for_read(call.headers())?;
     let view = app.view(&call.params(READ)?).await?;
@@ -60,7 +58,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 400, description = "`invalid_field`: the timeouts are inconsistent with each other; `detail` names them"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current timeouts"),
     ))]
-pub(in crate::api) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn set(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;

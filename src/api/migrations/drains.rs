@@ -10,19 +10,17 @@ use axum::{
 use serde::de::DeserializeOwned;
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Keyed},
-        request::resource,
-    },
+    App, Routes,
     api_types::{Changed, ContainerSelection, DrainManyRequest, DrainRequest, Selected},
     command::{Command, MigrationCommand, Outcome, Selection},
     http::{Code, Problem, precondition},
     model::{Container, Engine, Name},
+    openapi::parameters::{Expecting, Keyed},
+    request::resource,
     security::Action,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: drain, undrain, drain_many, undrain_many)
 }
 

@@ -9,15 +9,7 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, InNamespace, Keyed, Paged, UnlessKnown},
-        request::{
-            freshness::NAMESPACED_LIST,
-            read::View,
-            resource::{self, Named, Resource},
-        },
-    },
+    App, Routes,
     api_types::{Changed, List, MigrateRequest, MigrationView, StartMigrationResponse, mark_admin_advice},
     command::{Command, MigrationCommand, Move, Outcome, Precondition},
     http::{Code, Problem, precondition},
@@ -25,11 +17,19 @@ use crate::{
         Agent, Container, ContainerId, Migration, MigrationCause, MigrationId, Name, ObjectKind, ReplicaId,
         Revision, Scope, text::without_output,
     },
-    plan, state,
+    openapi::parameters::{Fresh, InNamespace, Keyed, Paged, UnlessKnown},
+    plan,
+    request::{
+        freshness::NAMESPACED_LIST,
+        read::View,
+        resource::{self, Named, Resource},
+    },
+    state,
     task::run_blocking,
+    views,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: migrate, list, get, cancel)
 }
 
@@ -74,7 +74,7 @@ impl Resource for Migration {
     }
 
     fn view(&self, state: &state::State) -> MigrationView {
-        MigrationView::new(self, state)
+        views::migration(self, state)
     }
 
     fn reduce(view: &mut MigrationView, _: &state::State, _: &Scope) {
@@ -184,7 +184,7 @@ fn way(
     operation_id = "migrations.list",
     params(InNamespace, Fresh, Paged),
     responses((status = 200, body = List<MigrationView>)))]
-pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::list::<Migration>(&app, request).await
 }
 
@@ -197,7 +197,7 @@ pub(in crate::api) async fn list(State(app): State<App>, request: Request) -> Re
         (status = 304, description = "The version matches `If-None-Match`"),
         (status = 404, description = "`not_found`: there is no such migration"),
     ))]
-pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     resource::get::<Migration>(&app, request).await
 }
 
@@ -212,7 +212,7 @@ pub(in crate::api) async fn get(State(app): State<App>, request: Request) -> Res
         (status = 404, description = "`not_found`: there is no such migration"),
         (status = 409, description = "`busy`: the migration is past its cutover"),
     ))]
-pub(in crate::api) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn cancel(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let cancel = |id, _| Command::Migration(MigrationCommand::Cancel(id));
     resource::change::<Migration>(&app, request, StatusCode::OK, cancel).await
 }

@@ -9,22 +9,20 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Keyed, MaxMoves},
-        request::quotas,
-    },
+    App, Routes,
     api_types::{Changed, PlannedMove, RebalanceRequest, RebalanceView},
     command::{Command, MigrationCommand},
     http::{Code, Problem, params::refused, precondition},
     model::{MAX_REBALANCE_MOVES, MigrationCause},
+    openapi::parameters::{Keyed, MaxMoves},
     plan,
+    request::quotas,
     security::Action,
     state,
     task::run_blocking,
 };
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: weigh, begin)
 }
 

@@ -20,7 +20,7 @@ use super::is_open;
 use crate::http::Code;
 
 /// An error answer, as the description shows it.
-pub(in crate::api) struct Problem;
+pub(crate) struct Problem;
 
 impl ToSchema for Problem {}
 
@@ -63,7 +63,7 @@ impl PartialSchema for Problem {
 }
 
 /// The codes that a description names, in backticks.
-pub(in crate::api) fn named(description: &str) -> impl Iterator<Item = Code> {
+pub(crate) fn named(description: &str) -> impl Iterator<Item = Code> {
     let words = description.split('`').skip(1).step_by(2);
     words.filter_map(|word| Code::ALL.iter().copied().find(|code| code.as_str() == word))
 }

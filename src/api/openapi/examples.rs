@@ -96,7 +96,7 @@ fn example(id: &str) -> Option<Value> {
 }
 
 /// Gives a call that takes JSON its example.
-pub(in crate::api) fn add(operation: &mut Operation) {
+pub(crate) fn add(operation: &mut Operation) {
     if let Some(RefOr::T(body)) = &mut operation.request_body
         && let Some(RefOr::T(content)) = body.content.get_mut("application/json")
     {

@@ -9,26 +9,24 @@ use utoipa::{
 };
 
 use crate::{
-    api::{
-        cluster::queries::{
-            filters::{MAX_OFFSET, MAX_TEXT},
-            tables,
-        },
-        request::context::MAX_KEY_BYTES,
-    },
     api_types::{MailboxState, SearchKind},
+    cluster::queries::{
+        filters::{MAX_OFFSET, MAX_TEXT},
+        tables,
+    },
     http::params::{DEFAULT_LIMIT, MAX_LIMIT},
     model::{
         AgentState, ContainerState, EventId, EventType, Name, NamespaceName, ObjectKind, Revision, Selector,
         Subject, hub::MAX_HUB_WAIT,
     },
+    request::context::MAX_KEY_BYTES,
 };
 
 macro_rules! parameters {
     ($($(#[$doc:meta])* $type:ident = [$($parameter:expr),+];)*) => {
         $(
             $(#[$doc])*
-            pub(in crate::api) struct $type;
+            pub(crate) struct $type;
 
             impl IntoParams for $type {
                 fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {

@@ -139,7 +139,7 @@ fn every_change_has_a_name_for_the_audit() {
         .map(|file| read(&src.join(format!("model/command/access/{file}.rs"))))
         .concat();
     let mut known: BTreeSet<&str> = of_commands.split('"').skip(1).step_by(2).collect();
-    let (mut code, mut paths) = (Vec::new(), vec![src.join("api/api")]);
+    let (mut code, mut paths) = (Vec::new(), vec![src.join("api")]);
     while let Some(path) = paths.pop() {
         match std::fs::read_dir(&path) {
             Ok(entries) => paths.extend(entries.map(|entry| entry.unwrap().path())),

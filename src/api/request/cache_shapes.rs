@@ -6,12 +6,13 @@ use serde::Serialize;
 
 use super::resource::Resource;
 use crate::{
-    api::cluster::{health::health_of, member_status, topology},
-    api_types::{HubStats, MailboxView, PlacementView},
+    api_types::PlacementView,
     cache::Shapes,
+    cluster::{health::health_of, member_status, topology},
     consensus::Status,
     model::{Agent, Container, Engine, Placement, PlacementRole, hub::MailboxId},
     state::State,
+    views,
 };
 
 /// The API's shapes, for the cache. What lies there is for all who can read it: no more than viewers see.
@@ -61,11 +62,11 @@ impl Shapes for ApiShapes {
     }
 
     fn hub(&self, state: &State) -> Vec<u8> {
-        json(&HubStats::from(state))
+        json(&views::hub_stats(state))
     }
 
     fn mailbox(&self, state: &State, id: &MailboxId) -> Option<Vec<u8>> {
-        MailboxView::new(id, state.mailbox(id)?, state, state.now())
+        views::mailbox(id, state.mailbox(id)?, state, state.now())
             .as_ref()
             .map(json)
     }

@@ -13,9 +13,11 @@ use super::{
     resource::{self, Named},
 };
 use crate::{
-    api::{App, access::auth::Caller, cluster::health::complete},
+    App,
+    access::auth::Caller,
     api_types::{AgentView, CheckSet, ContainerView, EngineView, Health, List},
     cache::{self, Miss, Reader},
+    cluster::health::complete,
     http::{
         Problem,
         params::{Paging, Params, write_continue},
@@ -28,9 +30,7 @@ use crate::{
 const PARTS: usize = 4;
 
 /// An object that Redis has.
-pub(in crate::api) trait Cached:
-    Named<View: DeserializeOwned, Id: PartialEq, Key: Clone>
-{
+pub(crate) trait Cached: Named<View: DeserializeOwned, Id: PartialEq, Key: Clone> {
     /// What its list there is in the order of.
     fn order(key: &Self::Key) -> String;
     /// The key of one that is shown.
@@ -121,7 +121,7 @@ impl Cached for Engine {
 ///
 /// # Errors
 /// As [`resource::list`].
-pub(in crate::api) async fn list<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
     let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let params = call.params(R::LIST)?;
     let paging = Paging::of(&params)?;
@@ -141,7 +141,7 @@ pub(in crate::api) async fn list<R: Cached>(app: &App, request: Request) -> Resu
 ///
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
-pub(in crate::api) async fn get<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get<R: Cached>(app: &App, request: Request) -> Result<Response, Problem> {
     let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let name: Name = call.name_in(R::AT)?;
     let unless = precondition::for_read(call.headers())?;
@@ -163,7 +163,7 @@ pub(in crate::api) async fn get<R: Cached>(app: &App, request: Request) -> Resul
 ///
 /// # Errors
 /// `invalid_parameter`.
-pub(in crate::api) async fn health(
+pub(crate) async fn health(
     app: &App,
     params: &Params,
     set: CheckSet,
@@ -184,7 +184,7 @@ pub(in crate::api) async fn health(
 }
 
 /// Notes on an answer that is not from Redis why it is not, where it was to be.
-pub(in crate::api) fn explained(mut answer: Response, miss: Option<Miss>) -> Response {
+pub(crate) fn explained(mut answer: Response, miss: Option<Miss>) -> Response {
     if let Some(miss) = miss {
         cache::fell_back(miss.as_str());
         let headers = answer.headers_mut();

@@ -23,7 +23,8 @@ use super::{
 #[cfg(any(test, feature = "fuzzing"))]
 use crate::model::{Role, TokenId};
 use crate::{
-    api::{App, access::auth::Caller},
+    App,
+    access::auth::Caller,
     command::{IdempotencyKey, Member, Principal},
     http::{
         Code, Limits, PeerAddress, Problem, body,
@@ -36,7 +37,7 @@ use crate::{
 };
 
 /// The longest idempotency key, in bytes.
-pub(in crate::api) const MAX_KEY_BYTES: usize = 128;
+pub(crate) const MAX_KEY_BYTES: usize = 128;
 
 /// An authorized request.
 #[derive(Debug)]
@@ -125,7 +126,7 @@ fn cluster_wide(caller: &Caller) -> Problem {
 impl RequestContext {
     /// A call without a body, by somebody.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub(in crate::api) fn of(parts: Parts) -> Self {
+    pub(crate) fn of(parts: Parts) -> Self {
         Self {
             caller: Caller {
                 token: TokenId(7),

@@ -1,7 +1,7 @@
 //! From names, which people use, to ids, which commands carry.
 
 use crate::{
-    api::App,
+    App,
     http::{Code, Problem},
     model::{Name, ObjectKind},
     state::State,

@@ -17,8 +17,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use crate::{
+    access::auth::Caller,
     admission::{Bounds, ConnectionLimits, ConnectionPermit, Handshakes, SourceRates},
-    api::access::auth::Caller,
     http::{
         Code, ConnectionGuard, Limits, Problem,
         quota::{Quota, QuotaPermit},
@@ -60,7 +60,7 @@ const TOKENLESS: (u64, u64) = (200, 1_000);
 const STATIC_FILES: (u64, u64) = (1_000, 5_000);
 
 /// What one manager has for its callers.
-pub(in crate::api) struct Quotas {
+pub(crate) struct Quotas {
     pub requests: Arc<Quota>,
     pub watches: Arc<Quota>,
     pub topic_watches: Arc<Quota>,
@@ -158,7 +158,7 @@ impl Quotas {
 ///
 /// # Errors
 /// `overloaded`, which says of what there is too much.
-pub(in crate::api) fn share(
+pub(crate) fn share(
     quota: &Arc<Quota>,
     caller: &Caller,
     amount: u64,
@@ -176,7 +176,7 @@ pub(in crate::api) fn share(
 
 /// A connection to the API.
 #[derive(Clone)]
-pub(in crate::api) struct Visitor(Arc<Visit>);
+pub(crate) struct Visitor(Arc<Visit>);
 
 struct Visit {
     permit: Option<ConnectionPermit>,

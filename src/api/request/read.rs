@@ -17,7 +17,7 @@ use super::{
     names::no_namespace,
 };
 use crate::{
-    api::App,
+    App,
     api_types::List,
     cache::{self, Miss},
     http::{
@@ -33,7 +33,7 @@ use crate::{
 pub const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// How many objects one page looks at when a selector leaves most of them out.
-pub(in crate::api) const SCAN_AT_MOST: usize = 20_000;
+pub(crate) const SCAN_AT_MOST: usize = 20_000;
 
 /// A state to answer from.
 #[derive(Debug)]

@@ -21,7 +21,8 @@ use super::{
     write::Accepted,
 };
 use crate::{
-    api::{App, access::auth::Caller},
+    App,
+    access::auth::Caller,
     api_types::{Changed, Created},
     command::{Command, Outcome, Precondition},
     http::{Problem, params::Paging, precondition},
@@ -31,7 +32,7 @@ use crate::{
 };
 
 /// A kind of object that has an id, is listed and is made through the API.
-pub(in crate::api) trait Resource: Sized + 'static {
+pub(crate) trait Resource: Sized + 'static {
     /// Its id.
     type Id: Copy + Display;
     /// What lists are in the order of, and go on after.
@@ -96,7 +97,7 @@ pub(in crate::api) trait Resource: Sized + 'static {
 }
 
 /// A resource that people call by name.
-pub(in crate::api) trait Named: Resource {
+pub(crate) trait Named: Resource {
     /// What it is called in problems.
     const KIND: ObjectKind;
     /// What stands before its name in a path.
@@ -121,7 +122,7 @@ pub(in crate::api) trait Named: Resource {
 ///
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
-pub(in crate::api) async fn list<R: Resource>(app: &App, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn list<R: Resource>(app: &App, request: Request) -> Result<Response, Problem> {
     let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let params = call.params(R::LIST)?;
     let paging = Paging::of(&params)?;
@@ -131,7 +132,7 @@ pub(in crate::api) async fn list<R: Resource>(app: &App, request: Request) -> Re
 }
 
 /// A page of a list out of a state, as the caller may see it.
-pub(in crate::api) fn page<R: Resource>(
+pub(crate) fn page<R: Resource>(
     view: &View,
     paging: &Paging,
     after: Option<R::Key>,
@@ -182,7 +183,7 @@ fn find_in<'a, R: Named>(state: &'a State, scope: &Scope, name: &Name) -> Option
 ///
 /// # Errors
 /// `not_found`.
-pub(in crate::api) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result<&'a Arc<R>, Problem> {
+pub(crate) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result<&'a Arc<R>, Problem> {
     let found = find_in::<R>(&view.state, &view.scope, name).map(|(_, object)| object);
     found.ok_or_else(|| absent(R::KIND, name))
 }
@@ -191,7 +192,7 @@ pub(in crate::api) fn named<'a, R: Named>(view: &'a View, name: &Name) -> Result
 ///
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
-pub(in crate::api) async fn get<R: Named>(app: &App, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn get<R: Named>(app: &App, request: Request) -> Result<Response, Problem> {
     let call = app.admit_with(request, R::READ, R::SCOPED_READS).await?;
     let (name, params): (Name, _) = (call.name_in(R::AT)?, call.params(READ)?);
     let (unless, view) = (precondition::for_read(call.headers())?, app.view(&params).await?);
@@ -205,7 +206,7 @@ pub(in crate::api) async fn get<R: Named>(app: &App, request: Request) -> Result
 ///
 /// # Errors
 /// Whatever is wrong with the request, or kept it from being decided.
-pub(in crate::api) async fn make<R: Resource, T: DeserializeOwned, K>(
+pub(crate) async fn make<R: Resource, T: DeserializeOwned, K>(
     app: &App,
     request: Request,
     command: impl FnOnce(T, R::Id) -> Result<(K, Command), Problem>,
@@ -218,7 +219,7 @@ pub(in crate::api) async fn make<R: Resource, T: DeserializeOwned, K>(
 ///
 /// # Errors
 /// As [`make`].
-pub(in crate::api) async fn make_admitted<R: Resource, T: DeserializeOwned, K>(
+pub(crate) async fn make_admitted<R: Resource, T: DeserializeOwned, K>(
     app: &App,
     mut call: RequestContext,
     command: impl FnOnce(T, R::Id) -> Result<(K, Command), Problem>,
@@ -239,7 +240,7 @@ pub(in crate::api) async fn make_admitted<R: Resource, T: DeserializeOwned, K>(
 ///
 /// # Errors
 /// As [`make`].
-pub(in crate::api) async fn create<R: Resource, T: DeserializeOwned>(
+pub(crate) async fn create<R: Resource, T: DeserializeOwned>(
     app: &App,
     request: Request,
     command: impl FnOnce(T, R::Id) -> Result<(Name, Command), Problem>,
@@ -253,7 +254,7 @@ pub(in crate::api) async fn create<R: Resource, T: DeserializeOwned>(
 ///
 /// # Errors
 /// Whatever is wrong with the request, or kept it from being decided.
-pub(in crate::api) async fn change<R: Named>(
+pub(crate) async fn change<R: Named>(
     app: &App,
     request: Request,
     status: StatusCode,
@@ -270,7 +271,7 @@ pub(in crate::api) async fn change<R: Named>(
 ///
 /// # Errors
 /// As [`change`].
-pub(in crate::api) async fn change_to<R: Named, T: DeserializeOwned + Default>(
+pub(crate) async fn change_to<R: Named, T: DeserializeOwned + Default>(
     app: &App,
     request: Request,
     status: StatusCode,
@@ -287,7 +288,7 @@ pub(in crate::api) async fn change_to<R: Named, T: DeserializeOwned + Default>(
 ///
 /// # Errors
 /// As [`change`].
-pub(in crate::api) async fn replace<R: Named, T: DeserializeOwned>(
+pub(crate) async fn replace<R: Named, T: DeserializeOwned>(
     app: &App,
     request: Request,
     status: StatusCode,
@@ -301,14 +302,14 @@ pub(in crate::api) async fn replace<R: Named, T: DeserializeOwned>(
 }
 
 /// The object that a change is about, and what it demands of it.
-pub(in crate::api) fn to_change<R: Named>(call: &RequestContext) -> Result<(Name, Precondition), Problem> {
+pub(crate) fn to_change<R: Named>(call: &RequestContext) -> Result<(Name, Precondition), Problem> {
     let name = call.name_in(R::AT)?;
     call.params(&[])?;
     Ok((name, R::condition(call.headers())?))
 }
 
 /// Proposes a change of the object with a name, and answers with `status`.
-pub(in crate::api) async fn changed<R: Named>(
+pub(crate) async fn changed<R: Named>(
     app: &App,
     origin: Origin,
     name: &Name,
@@ -330,7 +331,7 @@ pub(in crate::api) async fn changed<R: Named>(
 }
 
 /// The object as a failed precondition shows it.
-pub(in crate::api) fn current<R: Named>(state: &State, id: R::Id) -> Option<(Revision, Value)> {
+pub(crate) fn current<R: Named>(state: &State, id: R::Id) -> Option<(Revision, Value)> {
     let object = R::of(state, id)?;
     let shown = serde_json::to_value(object.whole_view(state)).ok()?;
     Some((object.version(), shown))

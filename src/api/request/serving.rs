@@ -16,22 +16,20 @@ use tracing::Instrument;
 
 use super::{hints, metrics::RequestMetrics, quotas::Visitor};
 use crate::{
-    api::{
-        App, Deps, GatewayStatus,
-        access::{
-            audit,
-            browser::{cors::AllowedOrigin, subprotocol},
-        },
-        configs::values,
-        openapi,
-        released::Release,
-        routes,
+    App, Deps, GatewayStatus,
+    access::{
+        audit,
+        browser::{cors::AllowedOrigin, subprotocol},
     },
+    configs::values,
     http::{
         self, Code, Limits, Listener, Problem, Serve, Transport, body, proxy::Relayed, semantics,
         workers::Workers,
     },
     oidc::Verifier,
+    openapi,
+    released::Release,
+    routes,
 };
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
@@ -185,7 +183,7 @@ impl Serve for Api {
 
 /// One type for all handlers, so that the router's layers are compiled once and not for each of a hundred routes.
 #[derive(Clone, Copy)]
-pub(in crate::api) struct ErasedHandler(pub fn(Request, App) -> BoxFuture<'static, Response>);
+pub(crate) struct ErasedHandler(pub fn(Request, App) -> BoxFuture<'static, Response>);
 
 impl Handler<(), App> for ErasedHandler {
     type Future = BoxFuture<'static, Response>;

@@ -28,7 +28,8 @@ use super::{
     read::View,
 };
 use crate::{
-    api::{App, access::auth::Caller},
+    App,
+    access::auth::Caller,
     api_types::ConfigValue,
     http::{Code, Lasting, Problem, params::Params, quota::QuotaPermit},
     model::{Config, Name, ObjectKind, Revision, Tables},
@@ -37,16 +38,16 @@ use crate::{
 
 /// A comment is sent after so long a silence, so that both ends notice a dead connection. The token is
 /// looked at again at least as often.
-pub(in crate::api) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// That comment.
-pub(in crate::api) const STILL_HERE: Bytes = Bytes::from_static(b": still here\n\n");
+pub(crate) const STILL_HERE: Bytes = Bytes::from_static(b": still here\n\n");
 
 /// The least time between two looks at the state: many watchers must not make each applied batch dear.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What a stream tells of.
-pub(in crate::api) trait Source: Send + 'static {
+pub(crate) trait Source: Send + 'static {
     /// What brings its client up to date, or a part of it; `None` when there is nothing to tell.
     ///
     /// # Errors
@@ -61,13 +62,13 @@ pub(in crate::api) trait Source: Send + 'static {
 
 /// A stream that can't go on: its client begins another one, and is told why there.
 #[derive(Debug)]
-pub(in crate::api) struct Ended;
+pub(crate) struct Ended;
 
 /// What a client says that it knows already, of whatever form the ids of its stream have.
 ///
 /// # Errors
 /// `invalid_request`.
-pub(in crate::api) fn last_event<T: FromStr>(asked: &HeaderMap) -> Result<Option<T>, Problem> {
+pub(crate) fn last_event<T: FromStr>(asked: &HeaderMap) -> Result<Option<T>, Problem> {
     let Some(id) = asked.get(LAST_EVENT_ID) else {
         return Ok(None);
     };
@@ -81,7 +82,7 @@ pub(in crate::api) fn last_event<T: FromStr>(asked: &HeaderMap) -> Result<Option
 }
 
 /// A stream that may begin.
-pub(in crate::api) struct Watch {
+pub(crate) struct Watch {
     app: App,
     caller: Caller,
     woken_by: watch::Receiver<Revision>,
@@ -95,7 +96,7 @@ impl Watch {
     ///
     /// # Errors
     /// `overloaded`.
-    pub(in crate::api) fn new(app: App, caller: Caller, tables: Tables) -> Result<Self, Problem> {
+    pub(crate) fn new(app: App, caller: Caller, tables: Tables) -> Result<Self, Problem> {
         let woken_by = app.consensus().watch(tables.and(ObjectKind::Token));
         let place = quotas::share(&app.quotas().watches, &caller, 1, "watches")?;
         Ok(Self {
@@ -107,7 +108,7 @@ impl Watch {
     }
 
     /// The answer: what `source` tells, from what `view` shows on.
-    pub(in crate::api) fn answer(self, view: &View, source: impl Source) -> Response {
+    pub(crate) fn answer(self, view: &View, source: impl Source) -> Response {
         let watcher = Watcher { watch: self, source };
         let events = stream::unfold(watcher, |mut watcher| async move {
             let event = watcher.next().await?;
@@ -118,10 +119,7 @@ impl Watch {
 }
 
 /// An answer of server-sent events that begins at what `view` shows.
-pub(in crate::api) fn event_stream(
-    view: &View,
-    events: impl Stream<Item = Bytes> + Send + 'static,
-) -> Response {
+pub(crate) fn event_stream(view: &View, events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let events = events.map(Ok::<_, std::convert::Infallible>);
     let mut response = Response::new(Body::from_stream(events));
     let headers = response.headers_mut();
@@ -183,7 +181,7 @@ impl<S: Source> Watcher<S> {
 ///
 /// # Errors
 /// Whatever is wrong with the request, or keeps it from being answered.
-pub(in crate::api) async fn config(
+pub(crate) async fn config(
     app: App,
     caller: Caller,
     told: Option<WatchPosition>,
@@ -207,7 +205,7 @@ pub(in crate::api) async fn config(
 /// What a watcher was told last, as the id of that event: a version, or `gone-` and the revision at which there was no
 /// such config.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::api) struct WatchPosition {
+pub(crate) struct WatchPosition {
     revision: Revision,
     is_gone: bool,
 }

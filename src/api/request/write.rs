@@ -20,7 +20,7 @@ use super::{
     read::CATCH_UP,
 };
 use crate::{
-    api::App,
+    App,
     command::{Command, Outcome, Rejection},
     http::{Code, Problem, precondition::etag},
     model::Revision,

@@ -8,23 +8,21 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        request::{
-            quotas,
-            resource::{self, Named},
-        },
-    },
+    App, Routes,
     api_types::{EchoRequest, EchoView, MAX_ECHO_BYTES},
     http::{Code, Problem, precondition},
     model::{Container, Name},
+    request::{
+        quotas,
+        resource::{self, Named},
+    },
     security::Action,
 };
 
 /// For all bytes to come back. Below the bound for connections on which nothing happens.
 const WITHIN: Duration = Duration::from_secs(50);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: echo)
 }
 
@@ -40,7 +38,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 404, description = "`not_found`: there is no such container"),
         (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: not all bytes came back"),
     ))]
-pub(in crate::api) async fn echo(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn echo(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     let name: Name = call.name_in(Container::AT)?;
     let params = call.params(&[])?;

@@ -24,18 +24,9 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::screen::{self, RequestedSize};
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::Caller,
-        agents::read::replica_named,
-        openapi::parameters::OfReplica,
-        request::{
-            context::RequestContext,
-            quotas,
-            resource::{self, Named},
-            watch::KEEP_ALIVE,
-        },
-    },
+    App, Routes,
+    access::auth::Caller,
+    agents::read::replica_named,
     http::{
         Code, Problem,
         websocket::{self, WebSocket},
@@ -43,6 +34,13 @@ use crate::{
     model::{
         Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, PlacementId,
         StreamService, TerminalSize,
+    },
+    openapi::parameters::OfReplica,
+    request::{
+        context::RequestContext,
+        quotas,
+        resource::{self, Named},
+        watch::KEEP_ALIVE,
     },
     security::Action,
     task::spawn_boxed,
@@ -57,7 +55,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 const LOST: &str = "the connection to the container was lost; the command's exit status is unknown";
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: in_agent, in_container)
 }
 

@@ -21,22 +21,20 @@ use futures::stream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::Caller,
-        agents::read::replica_named,
-        openapi::parameters::{LastLine, OfReplica},
-        request::{
-            quotas,
-            resource::Named,
-            watch::{KEEP_ALIVE, STILL_HERE, event_stream, last_event},
-        },
-    },
+    App, Routes,
+    access::auth::Caller,
+    agents::read::replica_named,
     api_types::{LogLine, StreamMessage},
     http::{Code, Problem, quota::QuotaPermit},
     model::{
         Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, OutputBatch, OutputLine, OutputPull, OutputQuery,
         OutputSource, OutputStart, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
+    },
+    openapi::parameters::{LastLine, OfReplica},
+    request::{
+        quotas,
+        resource::Named,
+        watch::{KEEP_ALIVE, STILL_HERE, event_stream, last_event},
     },
     security::Action,
     state,
@@ -52,7 +50,7 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// How long a log that does not grow any more is waited for: its runner may be on its way to another manager.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: logs)
 }
 
@@ -76,7 +74,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 200, description = "The data of each event is a `LogLine`", body = StreamMessage, content_type = "text/event-stream"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
     ))]
-pub(in crate::api) async fn logs(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn logs(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     if !call.caller.logs && !call.caller.role.allows(Action::Write) {
         let detail = format!(

@@ -22,17 +22,15 @@ use tokio::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::Caller,
-        request::{context::RequestContext, quotas, resource::Named},
-    },
+    App, Routes,
+    access::auth::Caller,
     http::{
         Code, PeerAddress, Problem,
         proxy::{Outbound, Tunnel},
         quota::QuotaPermit,
     },
     model::{Agent, AgentId, Container, Name, ProxyChoice, ProxyError, Scope, StreamService, TokenId},
+    request::{context::RequestContext, quotas, resource::Named},
     security::Action,
     session::Destination,
     state,
@@ -48,7 +46,7 @@ const NOTED_FOR: Duration = Duration::from_secs(600);
 /// Records that are remembered. One that is forgotten is only made once more.
 const REMEMBERED: usize = 4096;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     let mut routes = routes!(routes: port_forward);
     let (to_agent, to_container) = (erased!(to_agent), erased!(to_container));
     // OpenAPI has no wildcard for methods or paths, so these are described and routed separately.
@@ -294,7 +292,7 @@ type AuditEntry = (Instant, Arc<OnceCell<()>>);
 
 /// What the proxy of one manager keeps.
 #[derive(Debug)]
-pub(in crate::api) struct Proxied {
+pub(crate) struct Proxied {
     /// How this manager is called.
     scheme: &'static str,
     noted: Mutex<HashMap<AuditKey, AuditEntry>>,

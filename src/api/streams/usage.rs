@@ -10,18 +10,16 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::clock,
-        openapi::parameters::Fresh,
-        request::{
-            quotas,
-            resource::{self, Named},
-        },
-    },
+    App, Routes,
+    access::auth::clock,
     api_types::{AgentUsage, ReplicaUsage},
     http::Problem,
     model::{Agent, ContainerState, Name, Placement, ProcessUsage, StreamService},
+    openapi::parameters::Fresh,
+    request::{
+        quotas,
+        resource::{self, Named},
+    },
     security::Action,
     wire::read_frame,
 };
@@ -32,7 +30,7 @@ const MAX_REPLICAS: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_FRAME_BYTES: usize = 256;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: usage)
 }
 
@@ -44,7 +42,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
     operation_id = "agents.usage",
     params(("name" = Name, Path, description = "name or id"), Fresh),
     responses((status = 200, body = AgentUsage), (status = 404, description = "`not_found`: there is no such agent")))]
-pub(in crate::api) async fn usage(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn usage(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["consistency", "min_revision"])?;

@@ -9,7 +9,7 @@ use std::{collections::btree_map::Range, os::unix::ffi::OsStrExt, path::Path, sy
 use tar::EntryType;
 
 use super::{BLOCK_BYTES, BlockId, Entry, HOLE, Template, Tree};
-use crate::archive::{Attributes, DIRECTORY_MODES};
+use crate::{Attributes, DIRECTORY_MODES};
 
 const RECORD_BYTES: usize = 512;
 pub(super) const TRAILER_BYTES: usize = 2 * RECORD_BYTES;

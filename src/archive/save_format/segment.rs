@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BLOCK_BYTES, BlockId, Entry, File, Owner, Template, Tree, invalid};
 use crate::{
-    archive::MAX_PATH_BYTES,
+    MAX_PATH_BYTES,
     model::save::{MAX_SAVE_BYTES, MAX_SEGMENT_BYTES},
 };
 

@@ -3,11 +3,9 @@
 use clap::Args;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{Row, age, or_dash, word},
-    },
+    CliError, Context,
     client::{AuditFilter, Page, types::AuditView},
+    output::{Row, age, or_dash, word},
 };
 
 /// The arguments of `quorate cluster audit`.
@@ -72,7 +70,7 @@ impl Row for AuditView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, asked: AuditArgs) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, asked: AuditArgs) -> Result<(), CliError> {
     let filter = AuditFilter {
         token: asked.by,
         object: asked.object,

@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{Row, destination::Destination, end, or_dash, print_lines},
-    },
+    CliError, Context,
     client::types::CaView,
+    output::{Row, destination::Destination, end, or_dash, print_lines},
     security::files::Access,
 };
 
@@ -41,7 +39,7 @@ impl Row for CaView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: Option<CaCommand>) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: Option<CaCommand>) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         None => output.one(&client.ca().await?.ca),
@@ -70,7 +68,7 @@ pub(in crate::cli) async fn run(context: &Context, verb: Option<CaCommand>) -> R
 }
 
 /// Tells of a CA that is being replaced, above the managers.
-pub(in crate::cli) fn tell(ca: &CaView) -> Result<(), CliError> {
+pub(crate) fn tell(ca: &CaView) -> Result<(), CliError> {
     let line = match (&ca.replacing, ca.earlier) {
         (Some(why), _) => format!("a CA rotation is pending: {why}\n\n"),
         (None, 0) => return Ok(()),

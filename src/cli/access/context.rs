@@ -6,13 +6,11 @@ use serde_json::json;
 
 use super::login::path;
 use crate::{
-    cli::{
-        CliError, Global,
-        args::confirm::ConfirmArgs,
-        connection::contexts::{Contexts, Login},
-        output::{Output, Row, or_dash},
-    },
+    CliError, Global,
+    args::confirm::ConfirmArgs,
+    connection::contexts::{Contexts, Login},
     model::{Name, NamespaceName, TokenId},
+    output::{Output, Row, or_dash},
     security::{ApiToken, Trust},
 };
 
@@ -142,11 +140,7 @@ fn set_namespace(global: &Global, name: Option<Name>, output: &Output) -> Result
     output.print_result(&sentence, &json!({ "name": name, "namespace": namespace }))
 }
 
-pub(in crate::cli) async fn run(
-    global: &Global,
-    verb: ContextCommand,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(crate) async fn run(global: &Global, verb: ContextCommand, output: &Output) -> Result<(), CliError> {
     let path = path()?;
     let mut contexts = Contexts::read(&path)?;
     match verb {

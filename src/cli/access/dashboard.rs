@@ -6,11 +6,7 @@ use clap::Args;
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::{
-    cli::{CliError, Context},
-    client::Relay,
-    model::text::escaped,
-};
+use crate::{CliError, Context, client::Relay, model::text::escaped};
 
 /// The arguments of `quorate dashboard`.
 #[derive(Debug, Args)]
@@ -26,7 +22,7 @@ pub struct DashboardArgs {
     direct: bool,
 }
 
-pub(in crate::cli) async fn run(context: &Context, args: &DashboardArgs) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, args: &DashboardArgs) -> Result<(), CliError> {
     let client = &context.client;
     if args.direct {
         let link = client

@@ -3,21 +3,19 @@
 use clap::{Subcommand, ValueEnum};
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-            names::NamedKind,
-        },
-        containers::container::{labels, pair},
-        output::{Row, end, or_dash, word},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
+        names::NamedKind,
     },
     client::{
         Page,
         types::{JoinTokenRequest, JoinTokenView},
     },
+    containers::container::{labels, pair},
     model::{JoinRole, NamePattern, Resources},
+    output::{Row, end, or_dash, word},
     terminal::units::{cpu, lifetime, size},
 };
 
@@ -110,7 +108,7 @@ impl Row for JoinTokenView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: JoinTokenCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: JoinTokenCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         JoinTokenCommand::Create {

@@ -9,20 +9,18 @@ use tokio_rustls::TlsConnector;
 
 use super::sso::sign_in::{self, SignInArgs};
 use crate::{
-    cli::{
-        CliError, Global,
-        args::prefix::uncovered,
-        cluster::setup::invite,
-        connection::{
-            connect::Target,
-            contexts::{self, Contexts, Login, SsoLogin},
-            membership,
-        },
-        output::{Output, or_dash},
-    },
+    CliError, Global,
+    args::prefix::uncovered,
     client::{Client, types::TokenRequest},
+    cluster::setup::invite,
+    connection::{
+        connect::Target,
+        contexts::{self, Contexts, Login, SsoLogin},
+        membership,
+    },
     dns,
     model::{Name, NamespaceName, Role, TokenId, error_chain},
+    output::{Output, or_dash},
     prefix::Prefix,
     security::{self, Admission, Fingerprint, Invitation},
 };
@@ -58,7 +56,7 @@ pub(super) fn path() -> Result<PathBuf, CliError> {
 }
 
 /// Returns a saved context, if it exists and can be read.
-pub(in crate::cli) fn saved_context(name: &Name) -> Option<Login> {
+pub(crate) fn saved_context(name: &Name) -> Option<Login> {
     Contexts::read(&path().ok()?).ok()?.contexts.remove(name)
 }
 
@@ -66,11 +64,7 @@ pub(in crate::cli) fn saved_context(name: &Name) -> Option<Login> {
 const UNNAMED: &str = "default";
 
 /// Verifies a token, and saves it with its cluster as the current context.
-pub(in crate::cli) async fn login(
-    global: &Global,
-    asked: LoginArgs,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(crate) async fn login(global: &Global, asked: LoginArgs, output: &Output) -> Result<(), CliError> {
     let token = global.connect.token_argument(asked.token.as_deref())?;
     if asked.sign_in.is_requested() {
         if token.is_some_and(|text| !text.trim().is_empty()) {
@@ -185,7 +179,7 @@ fn personal_name() -> Name {
 
 /// Saves a login as the current context, and returns its name and the cluster's id. A context of another cluster is never
 /// overwritten: with `may_choose`, a free name is chosen instead of the default one.
-pub(in crate::cli) async fn save(
+pub(crate) async fn save(
     client: &Client,
     target: Target,
     name: Option<Name>,
@@ -196,7 +190,7 @@ pub(in crate::cli) async fn save(
 
 /// Like [`save`], for a login that may come from single sign-on. Unless `name` says so, such a login never replaces a lasting
 /// token, of which the context may have the only copy. `prefix` is the default namespace, if the user has chosen one.
-pub(in crate::cli) async fn save_context(
+pub(crate) async fn save_context(
     client: &Client,
     target: Target,
     name: Option<Name>,
@@ -323,7 +317,7 @@ fn address(endpoint: &str) -> Option<String> {
     Some(address.trim_end_matches('/').to_owned())
 }
 
-pub(in crate::cli) async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, String> {
+pub(crate) async fn ask_for_ca(address: &str, fingerprint: Fingerprint) -> Result<String, String> {
     let told = |error: &dyn std::error::Error| error_chain(error);
     let tls = security::pinned_client(fingerprint).map_err(|error| told(&error))?;
     let stream = dns::connect(address).await.map_err(|error| told(&error))?;

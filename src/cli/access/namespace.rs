@@ -3,19 +3,17 @@
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-        },
-        output::{Output, Row, age, aligned, bytes, or_dash, print},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
     },
     client::{
         Condition, Page,
         types::{CapturedNames, NamespaceView},
     },
     model::{Constraints, HostPattern, Name, NamespaceName, NamespaceSpec},
+    output::{Output, Row, age, aligned, bytes, or_dash, print},
     terminal::units::{cpu, size},
 };
 
@@ -204,7 +202,7 @@ impl Meter {
 }
 
 /// Joins values with commas, or returns a dash if there are none.
-pub(in crate::cli) fn joined<T: ToString>(values: &[T]) -> String {
+pub(crate) fn joined<T: ToString>(values: &[T]) -> String {
     let all: Vec<_> = values.iter().map(ToString::to_string).collect();
     or_dash(Some(all.join(",")).filter(|all| !all.is_empty()))
 }
@@ -385,7 +383,7 @@ async fn update(
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: NamespaceCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: NamespaceCommand) -> Result<(), CliError> {
     let Context { client, output } = context;
     match verb {
         NamespaceCommand::Create { name, settings } => {

@@ -4,20 +4,18 @@ use clap::{Subcommand, ValueEnum};
 
 use super::namespace::joined;
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-            names::{NamedKind, Names},
-        },
-        output::{Row, all_pages, end, or_dash, word},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
+        names::{NamedKind, Names},
     },
     client::{
         Client, Page,
         types::{CallerTokenRequest, ScopedTokenRequest, TokenView},
     },
     model::{Name, NamePattern, NamespaceName, Role, TokenId, hub::AddressPattern},
+    output::{Row, all_pages, end, or_dash, word},
     prefix::Prefix,
     terminal::units::lifetime,
 };
@@ -88,7 +86,7 @@ pub enum TokenRole {
 
 impl TokenCommand {
     /// Adds the namespace's prefix to the names in a scoped token's command. An admin's command takes full names.
-    pub(in crate::cli) async fn enter(&mut self, prefix: &Prefix, client: &Client) -> Result<(), CliError> {
+    pub(crate) async fn enter(&mut self, prefix: &Prefix, client: &Client) -> Result<(), CliError> {
         let Some(namespace) = prefix.namespace() else {
             return Ok(());
         };
@@ -168,7 +166,7 @@ impl Row for TokenView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: TokenCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: TokenCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         TokenCommand::Create {

@@ -11,21 +11,18 @@ use std::{
 use clap::Subcommand;
 
 use crate::{
-    archive,
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::{ConfirmArgs, agreed, can_ask},
-            listing::{Labelled, Listing},
-        },
-        containers::container::condition,
-        output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw},
+    CliError, Context, archive,
+    args::{
+        confirm::{ConfirmArgs, agreed, can_ask},
+        listing::{Labelled, Listing},
     },
     client::{
         Client, ClientError, Page,
         types::{CheckpointView, List},
     },
+    containers::container::condition,
     model::{Blob, Revision, digest, error_chain, save::MAX_SAVE_ARCHIVE_BYTES},
+    output::{Row, age, all_pages, bytes, destination::Destination, or_dash, print_raw},
     security::files::{self, Access},
     terminal::{input, progress},
 };

@@ -15,10 +15,8 @@ use futures::{StreamExt, stream};
 use tokio::time::timeout;
 
 use crate::{
-    cli::{
-        CliError,
-        args::confirm::{agreed, can_ask},
-    },
+    CliError,
+    args::confirm::{agreed, can_ask},
     client::{Client, ExecTarget},
     model::{AgentSpec, ExecOutput, Mount, MountKind, error_chain, text::escaped},
     project::{compose::PROJECT_LABEL, infer::commands::LAUNCHER},
@@ -59,7 +57,7 @@ pub struct DiscardArgs {
 
 /// The context of an update, in addition to its specs.
 #[derive(Clone, Copy, Default)]
-pub(in crate::cli) struct Invocation<'a> {
+pub(crate) struct Invocation<'a> {
     /// The single files of a Compose project in the agent's containers, which its spec does not list.
     pub copied_files: &'a [String],
     /// Whether it is `apply` without `--ignore-unsupported`, for which version 0.2 rejects a service with volumes.
@@ -257,7 +255,7 @@ impl Search {
 }
 
 /// Warns if an agent has several replicas, which do not share its kept files.
-pub(in crate::cli) fn warn_of_separate_files(spec: &AgentSpec) {
+pub(crate) fn warn_of_separate_files(spec: &AgentSpec) {
     let listed = Some(spec.kept_files().join(", ")).filter(|listed| !listed.is_empty());
     if let Some(files) = listed
         .or(spec.keeps_home().then(|| "files".into()))
@@ -322,7 +320,7 @@ async fn may_not_carry(client: &Client, current: &AgentSpec) -> Result<bool, Cli
 
 impl DiscardArgs {
     /// Asks, warns or fails if an update to `next`, or to an unknown spec, would delete files that a replica has written.
-    pub(in crate::cli) async fn check(
+    pub(crate) async fn check(
         self,
         client: &Client,
         current: &AgentSpec,

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Gives `wanted` the digest that the managers would record, if it names the same image as the agent's `current` spec.
-pub(in crate::cli) async fn resolve(
+pub(crate) async fn resolve(
     client: &Client,
     name: &str,
     current: &Value,

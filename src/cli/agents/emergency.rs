@@ -7,14 +7,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::wait::{LAST_LOOK, LOOK};
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-        },
-        connection::timeouts::patiently,
-        output::{Row, age, aligned, moment, print},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
     },
     client::{
         Client,
@@ -23,7 +19,9 @@ use crate::{
             EmergencyStopped,
         },
     },
+    connection::timeouts::patiently,
     model::{Constraints, EmergencyStopId, Name},
+    output::{Row, age, aligned, moment, print},
     terminal::{progress::Lines, units::lifetime},
 };
 
@@ -106,7 +104,7 @@ fn selector_of(stop: &EmergencyStopView) -> String {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: EmergencyCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: EmergencyCommand) -> Result<(), CliError> {
     let Context { client, output } = context;
     match verb {
         EmergencyCommand::Stop(args) => stop(context, args).await,

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::spec::SpecArgs;
 use crate::{
-    cli::CliError,
+    CliError,
     model::{AgentSpec, Name},
     project::spec::{documents, forms, variables::Variables},
 };

@@ -16,11 +16,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{
-    cli::{CliError, output::print_lines},
-    client::Client,
-    model::text::escaped,
-};
+use crate::{CliError, client::Client, model::text::escaped, output::print_lines};
 
 /// Connections of one port at a time; more wait in the listener's queue. A replica takes no more.
 const CONNECTIONS: usize = crate::model::PROXIED_IN as usize / 2;

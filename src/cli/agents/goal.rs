@@ -5,19 +5,20 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::Deserialize;
 
 use crate::{
-    cli::{CliError, output::word},
+    CliError,
     client::{
         AgentAction,
         types::{AgentView, ReplicaView},
     },
     model::{AgentId, AgentKind, AgentSpec, AgentState, Desired, FailurePolicy, Revision, RolloutState},
+    output::word,
 };
 
 /// A replica that crashes at once is running for a moment, too.
 const MIN_SETTLE: Duration = Duration::from_secs(1);
 
 /// The state that a change asked for. A field that the change leaves open is taken from the first view of the agent.
-pub(in crate::cli) struct Goal {
+pub(crate) struct Goal {
     /// The revision of the change.
     change: Revision,
     id: Option<AgentId>,
@@ -34,7 +35,7 @@ pub(in crate::cli) struct Goal {
 }
 
 impl Goal {
-    pub(in crate::cli) fn of(action: AgentAction<'_>, change: Revision) -> Self {
+    pub(crate) fn of(action: AgentAction<'_>, change: Revision) -> Self {
         let (mut spec, mut desired, mut replicas) = (None::<AgentSpec>, None, None);
         match action {
             AgentAction::Update(wanted) => spec = Some(wanted.clone()),
@@ -66,13 +67,13 @@ impl Goal {
     }
 
     /// Also requires that the agent runs, as `deploy` and `apply` do.
-    pub(in crate::cli) fn running(self) -> Self {
+    pub(crate) fn running(self) -> Self {
         let desired = Some(Desired::Running);
         Self { desired, ..self }
     }
 
     /// Ends the wait as soon as the rollout is done, and at once if all replicas were already running.
-    pub(in crate::cli) fn promptly(self) -> Self {
+    pub(crate) fn promptly(self) -> Self {
         let confirmation = Duration::ZERO;
         Self { confirmation, ..self }
     }

@@ -14,20 +14,18 @@ use super::{
     wait::{LOOK, RoomWatch, look, progress},
 };
 use crate::{
-    cli::{
-        CliError, Context,
-        connection::timeouts::patiently,
-        output::{Row, age, all_pages, bytes, moment, or_dash},
-    },
+    CliError, Context,
     client::{
         Client, EventFilter, Page,
         checkpoints::SavePath,
         types::{AgentView, CheckpointView, RestoreRequest, RestoreView, SavedFile},
     },
+    connection::timeouts::patiently,
     model::{
         AgentState, Desired, ObjectKind,
         text::{NOT_RESTORED, escaped},
     },
+    output::{Row, age, all_pages, bytes, moment, or_dash},
     terminal::units::lifetime,
 };
 
@@ -38,7 +36,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub struct Restore {
     /// Agent name or ID
-    pub(in crate::cli) name: String,
+    pub(crate) name: String,
     /// Save to restore: a time such as '10m ago' or 2027-01-02T12:40:00Z, or a version from `quorate agent checkpoint ls`
     #[arg(long, value_name = "TIME")]
     to: String,
@@ -54,7 +52,7 @@ pub struct Restore {
 #[derive(Debug, Args)]
 pub struct Files {
     /// Agent name or ID
-    pub(in crate::cli) name: String,
+    pub(crate) name: String,
     /// File or directory, as listed or relative to the code [default: all files]
     path: Option<String>,
     /// Save to read: a time such as '10m ago' or 2027-01-02T12:40:00Z, or a version [default: the latest]

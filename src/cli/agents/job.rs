@@ -12,12 +12,10 @@ use super::{
     wait::{LOOK, RoomWatch},
 };
 use crate::{
-    cli::{
-        CliError, Context,
-        connection::timeouts::{self, patiently},
-        interrupt::{self, Interrupts},
-    },
+    CliError, Context,
     client::{AgentAction, Client, Condition},
+    connection::timeouts::{self, patiently},
+    interrupt::{self, Interrupts},
     model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
     terminal::units::lifetime,
 };
@@ -27,7 +25,7 @@ use crate::{
 pub struct Run {
     /// Job name; a finished job with the same name is run again [default: a random name]
     #[arg(long, conflicts_with = "file")]
-    pub(in crate::cli) name: Option<Name>,
+    pub(crate) name: Option<Name>,
     /// Delete the job afterwards, including its recorded exit code
     #[arg(long)]
     rm: bool,
@@ -39,7 +37,7 @@ pub struct Run {
     #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = timeouts::timeout)]
     _request_timeout: Option<Duration>,
     #[command(flatten)]
-    pub(in crate::cli) spec: SpecArgs,
+    pub(crate) spec: SpecArgs,
 }
 
 pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
@@ -105,7 +103,7 @@ async fn unless_interrupted(
 }
 
 /// Deploys the job, or has the one of its name run once more.
-pub(in crate::cli) async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
+pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
     let name = &spec.name;
     let Some(known) = find(client, name).await? else {
         return Ok(client.deploy_agent(spec).await.map(drop)?);

@@ -147,14 +147,14 @@ pub enum AgentCommand {
 #[derive(Debug, Args)]
 pub struct AgentArgs {
     /// Agent name or ID
-    pub(in crate::cli) name: String,
+    pub(crate) name: String,
 }
 
 /// Which agent to change, and how.
 #[derive(Debug, Args)]
 pub struct Change {
     /// Agent name or ID
-    pub(in crate::cli) name: String,
+    pub(crate) name: String,
     #[command(flatten)]
     how: ChangeArgs,
 }
@@ -163,7 +163,7 @@ pub struct Change {
 #[derive(Debug, Args)]
 pub struct Changes {
     #[command(flatten)]
-    pub(in crate::cli) names: Names,
+    pub(crate) names: Names,
     #[command(flatten)]
     how: ChangeArgs,
 }

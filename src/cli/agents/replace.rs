@@ -14,7 +14,7 @@ use super::{
     wait,
 };
 use crate::{
-    cli::{CliError, Context},
+    CliError, Context,
     client::{AgentAction, Client, ClientError},
     model::{
         AgentSpec, Name, Revision,

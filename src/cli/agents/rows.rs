@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{
-        CliError, Context, gateway,
-        output::{Output, Row, age, moment, or_dash, print_lines, word},
-    },
+    CliError, Context,
     client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
+    gateway,
     model::{AgentState, Bundles, RolloutState},
+    output::{Output, Row, age, moment, or_dash, print_lines, word},
 };
 
 impl Row for AgentView {
@@ -310,7 +309,7 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
 }
 
 /// The schedule of a job and its next run, if it has one.
-pub(in crate::cli) fn schedule_line(agent: &AgentView) -> Option<String> {
+pub(crate) fn schedule_line(agent: &AgentView) -> Option<String> {
     let (schedule, progress) = agent.spec.schedule.as_ref().zip(agent.schedule.as_ref())?;
     let next = progress.next_run.map_or_else(|| "none".into(), moment);
     Some(format!(

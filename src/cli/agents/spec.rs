@@ -6,7 +6,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{CliError, containers::container::pair},
+    CliError,
+    containers::container::pair,
     model::Constraints,
     prefix::Prefix,
     project::{
@@ -40,142 +41,142 @@ const STRATEGIES: [&str; 6] = [
 pub struct SpecArgs {
     /// Spec file in TOML, YAML or JSON; `-` reads standard input. Flags override the file
     #[arg(short, long)]
-    pub(in crate::cli) file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
     /// Substitute `$NAME` and `${NAME:-default}` from your environment in the values of the spec file and of --env-file
     #[arg(long)]
-    pub(in crate::cli) interpolate: bool,
+    pub(crate) interpolate: bool,
     /// Run in a container of this image; without a command, the image's entry point runs
     #[arg(long, value_name = "IMAGE")]
-    pub(in crate::cli) image: Option<String>,
+    pub(crate) image: Option<String>,
     /// Program to run and its arguments, after `--`
     #[arg(last = true, value_name = "COMMAND")]
-    pub(in crate::cli) command: Vec<String>,
+    pub(crate) command: Vec<String>,
     /// Number of replicas, from 1 to 1000
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
-    pub(in crate::cli) replicas: Option<u32>,
+    pub(crate) replicas: Option<u32>,
     /// Set an environment variable (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    pub(in crate::cli) env: Vec<(String, String)>,
+    pub(crate) env: Vec<(String, String)>,
     /// Set environment variables from a file of NAME=VALUE lines; `-` reads standard input. --env overrides them (repeatable)
     #[arg(long, value_name = "FILE")]
-    pub(in crate::cli) env_file: Vec<PathBuf>,
+    pub(crate) env_file: Vec<PathBuf>,
     /// Provide a secret: `NAME` as a file in $QUORATE_SECRETS, or `NAME=VARIABLE` as an environment variable
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
-    pub(in crate::cli) secret: Vec<String>,
+    pub(crate) secret: Vec<String>,
     /// Provide a config: `NAME` as a file in $QUORATE_CONFIGS, or `NAME=VARIABLE` as an environment variable
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
-    pub(in crate::cli) config: Vec<String>,
+    pub(crate) config: Vec<String>,
     /// Set a label on the agent (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    pub(in crate::cli) label: Vec<(String, String)>,
+    pub(crate) label: Vec<(String, String)>,
     /// Working directory of the agent's process
     #[arg(long, value_name = "DIR")]
-    pub(in crate::cli) working_dir: Option<String>,
+    pub(crate) working_dir: Option<String>,
     /// Give each replica a directory, $QUORATE_STATE_DIR, whose files are saved and move with the replica
     #[arg(long)]
-    pub(in crate::cli) state_dir: bool,
+    pub(crate) state_dir: bool,
     /// Keep the files that each replica writes beside its code, in its home and in its volumes; `--keep-files=false` turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(in crate::cli) keep_files: Option<bool>,
+    pub(crate) keep_files: Option<bool>,
     /// Hold responses, messages and acknowledgements until the files written before them are saved; `--sync=false` turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub(in crate::cli) sync: Option<bool>,
+    pub(crate) sync: Option<bool>,
     /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
     #[arg(long, value_name = "TIME", value_parser = seconds)]
-    pub(in crate::cli) move_after: Option<u64>,
+    pub(crate) move_after: Option<u64>,
     /// User to run as in the container, by name or UID; by default the agent gets a dedicated user
     #[arg(long, value_name = "USER")]
-    pub(in crate::cli) user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Run only in containers that match this selector, such as `zone in (a,b),interpreter/python3>=3.11`
     #[arg(long, value_name = "SELECTOR")]
-    pub(in crate::cli) constraints: Option<Constraints>,
+    pub(crate) constraints: Option<Constraints>,
     /// CPU to reserve per replica, such as 500m or 2cores; a bare number is millicores. Also the limit if the runner has a cgroup
     #[arg(long, value_name = "CPU", allow_negative_numbers = true, value_parser = cpu)]
-    pub(in crate::cli) cpu: Option<u64>,
+    pub(crate) cpu: Option<u64>,
     /// Memory to reserve per replica, such as 256MiB; also the memory limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
-    pub(in crate::cli) memory: Option<u64>,
+    pub(crate) memory: Option<u64>,
     /// Number of GPUs to reserve per replica
     #[arg(long, value_name = "COUNT")]
-    pub(in crate::cli) gpus: Option<u64>,
+    pub(crate) gpus: Option<u64>,
     /// How to choose among the containers that fit: lowest resource use (least-loaded, the default), least recently chosen
     /// (round-robin), fewest capabilities (capability-match), highest resource use (resource-fit), closest to the agents in
     /// the spec's `affinity` or else to its own replicas (affinity), or fewest replicas of this agent (spread)
     #[arg(long, value_parser = STRATEGIES)]
-    pub(in crate::cli) strategy: Option<String>,
+    pub(crate) strategy: Option<String>,
     /// Spread replicas evenly across `container`, `engine` (Docker Engine), or the values of a label key such as `zone`
     #[arg(long, value_name = "KEY")]
-    pub(in crate::cli) spread: Option<String>,
+    pub(crate) spread: Option<String>,
     /// When to restart the process after it exits: always (the default), unless it exited with 0 (on-failure), or never.
     /// For a job, always means never
     #[arg(long, value_parser = ["always", "on-failure", "never"])]
-    pub(in crate::cli) restart: Option<String>,
+    pub(crate) restart: Option<String>,
     /// Replace a replica as soon as its container is lost, even though two copies may then run at once
     #[arg(long)]
-    pub(in crate::cli) at_least_once: bool,
+    pub(crate) at_least_once: bool,
     /// Publish the agent on the gateway, with the protocol that it speaks
     #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook", "keys"])]
-    pub(in crate::cli) expose: Option<String>,
+    pub(crate) expose: Option<String>,
     /// Publish the agent for callers without a token; an admin must allow that with `quorate gateway allow`
     #[arg(long)]
-    pub(in crate::cli) public: bool,
+    pub(crate) public: bool,
     /// Also serve the agent at this host name; an admin must allow it with `quorate gateway allow-host` (repeatable; replaces the
     /// current list)
     #[arg(long, value_name = "HOST")]
-    pub(in crate::cli) host: Vec<String>,
+    pub(crate) host: Vec<String>,
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
-    pub(in crate::cli) stop_grace: Option<u64>,
+    pub(crate) stop_grace: Option<u64>,
     /// Time for a replica to finish its messages, calls or job before a planned change stops it, such as 5m
     #[arg(long, value_name = "TIME", value_parser = seconds)]
-    pub(in crate::cli) drain: Option<u64>,
+    pub(crate) drain: Option<u64>,
     /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
     /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    pub(in crate::cli) subscribe: Vec<String>,
+    pub(crate) subscribe: Vec<String>,
     /// Allow sending messages to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as
     /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    pub(in crate::cli) allow_send: Vec<String>,
+    pub(crate) allow_send: Vec<String>,
     /// Allow calls through Quorate's proxy to agents outside the agent's prefix, which is its name up to the first `-` or `.`
     /// (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    pub(in crate::cli) allow_call: Vec<String>,
+    pub(crate) allow_call: Vec<String>,
     /// Allow subscribing at run time to message topics outside the agent's prefix, which is its name up to the first `-`
     /// or `.` (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    pub(in crate::cli) allow_read: Vec<String>,
+    pub(crate) allow_read: Vec<String>,
     /// Give the agent keys, which are addressed as AGENT@KEY and each have their own state, timers and message order
     #[arg(long)]
-    pub(in crate::cli) keyed: bool,
+    pub(crate) keyed: bool,
     /// Run as a job that starts at most once per run; if it is interrupted, its outcome is unknown
     #[arg(long)]
-    pub(in crate::cli) at_most_once: bool,
+    pub(crate) at_most_once: bool,
     /// Run as a job at the times of this cron expression, such as '0 3 * * *'
     #[arg(long, value_name = "CRON")]
-    pub(in crate::cli) schedule: Option<String>,
+    pub(crate) schedule: Option<String>,
     /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE")]
-    pub(in crate::cli) timezone: Option<String>,
+    pub(crate) timezone: Option<String>,
     /// Stop a replica that has had no message, call or busy notice for this long, such as 5m, and start it again on demand
     #[arg(long, value_name = "TIME", value_parser = seconds)]
-    pub(in crate::cli) sleep_after: Option<u64>,
+    pub(crate) sleep_after: Option<u64>,
     /// Autoscale between this number of replicas and --replicas, by the backlog of messages and the calls in flight
     #[arg(long, value_name = "COUNT")]
-    pub(in crate::cli) min_replicas: Option<u32>,
+    pub(crate) min_replicas: Option<u32>,
     /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
     /// `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
-    pub(in crate::cli) set: Vec<(String, String)>,
+    pub(crate) set: Vec<(String, String)>,
     #[arg(skip)]
-    pub(in crate::cli) prefix: Prefix,
+    pub(crate) prefix: Prefix,
 }
 
 impl SpecArgs {
     /// Reads the file, once: it may be standard input.
-    pub(in crate::cli) fn read(&self) -> Result<Fields, CliError> {
+    pub(crate) fn read(&self) -> Result<Fields, CliError> {
         let source = self
             .file
             .as_deref()
@@ -199,7 +200,7 @@ impl SpecArgs {
     }
 
     /// The flags as patches, without those that name a file.
-    pub(in crate::cli) fn flags(&self) -> Result<Vec<Value>, CliError> {
+    pub(crate) fn flags(&self) -> Result<Vec<Value>, CliError> {
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
         let mut patches: Vec<_> = given.map(|(field, value)| nested(field, value)).collect();
         for (field, text) in &self.set {

@@ -1,9 +1,10 @@
 //! Uploads bundles to the cluster, with a progress bar.
 
 use crate::{
-    cli::{CliError, output::bytes},
+    CliError,
     client::{Client, UploadError},
     model::{Blob, BundleId, error_chain},
+    output::bytes,
     project::bundles::{BundleStore, pack::Archive},
     terminal::progress,
 };

@@ -6,12 +6,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{find, goal::Goal};
 use crate::{
-    cli::{CliError, connection::timeouts::patiently, containers::inspection, output::word},
+    CliError,
     client::{
         Client, Page,
         types::{AgentView, PoolState, ReplicaView},
     },
+    connection::timeouts::patiently,
+    containers::inspection,
     model::{AgentState, text::escaped},
+    output::word,
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -23,7 +26,7 @@ const HOPELESS: Duration = Duration::from_secs(3);
 const USUAL_STARTUP: Duration = Duration::from_secs(15);
 
 /// How a runner's reason begins while a process has not opened its port.
-pub(in crate::cli) const NOT_LISTENING: &str = "it is not listening on";
+pub(crate) const NOT_LISTENING: &str = "it is not listening on";
 
 /// How long a look may take when the time to wait is over.
 pub(super) const LAST_LOOK: Duration = Duration::from_secs(5);
@@ -59,7 +62,7 @@ pub(super) async fn until_done(
 
 /// Polls the agent every `period` until the goal is reached, and passes each view to `observe` and each new status line to
 /// `report`. Returns whether the agent still exists.
-pub(in crate::cli) async fn observing(
+pub(crate) async fn observing(
     client: &Client,
     name: &str,
     mut goal: Goal,
@@ -108,7 +111,7 @@ pub(in crate::cli) async fn observing(
 }
 
 /// Whether the runner reports that an exposed replica has started and cannot be reached.
-pub(in crate::cli) fn is_not_listening(replica: &ReplicaView) -> bool {
+pub(crate) fn is_not_listening(replica: &ReplicaView) -> bool {
     replica.state == AgentState::Starting && replica.reason.contains(NOT_LISTENING)
 }
 

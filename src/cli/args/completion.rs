@@ -12,8 +12,9 @@ use tokio::{sync::oneshot, time::timeout};
 
 use super::{names::NamedKind, prefix::NamespaceArgs};
 use crate::{
-    cli::{CliCommand, CliError, Connect, Global, output::print},
+    CliCommand, CliError, Connect, Global,
     client::{Client, Page},
+    output::print,
     prefix::Prefix,
 };
 
@@ -55,7 +56,7 @@ pub struct CompletionArgs {
 }
 
 /// `command` is the whole command line.
-pub(in crate::cli) async fn run(asked: &CompletionArgs, command: &mut Command) -> Result<(), CliError> {
+pub(crate) async fn run(asked: &CompletionArgs, command: &mut Command) -> Result<(), CliError> {
     if !asked.names {
         return print(script(asked.shell, command).as_bytes());
     }

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 
-use crate::{cli::CliError, model::text::escaped};
+use crate::{CliError, model::text::escaped};
 
 /// The `--yes` option of every command that prompts for confirmation.
 #[derive(Debug, Clone, Copy, Args)]
@@ -49,12 +49,12 @@ impl ConfirmArgs {
 }
 
 /// Whether somebody would see a question, and could answer it.
-pub(in crate::cli) fn can_ask() -> bool {
+pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Asks, and waits for the answer.
-pub(in crate::cli) fn agreed(question: &str) -> bool {
+pub(crate) fn agreed(question: &str) -> bool {
     eprint!("{} [y/N] ", escaped(question));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).is_ok() && agrees(&answer)

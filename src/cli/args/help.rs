@@ -15,7 +15,7 @@ use clap::{Arg, Args, Command};
 use clap_mangen::Man;
 use serde_json::json;
 
-use crate::cli::{CliError, output::Output};
+use crate::{CliError, output::Output};
 
 const EXAMPLES: &str = include_str!("examples.txt");
 
@@ -145,7 +145,7 @@ pub struct Manual {
 }
 
 /// `command` is the whole command line.
-pub(in crate::cli) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> Result<(), CliError> {
+pub(crate) fn manual(asked: &Manual, command: &mut Command, output: &Output) -> Result<(), CliError> {
     let dir = &asked.to;
     command.build();
     let count = make_dir(dir)

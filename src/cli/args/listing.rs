@@ -8,17 +8,15 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    cli::{
-        CliError,
-        connection::timeouts::patiently,
-        output::{
-            Head, Object, Output, Row, aligned, all_pages, as_sent,
-            format::{bare, path},
-            name_of, objects, print_on,
-        },
-    },
+    CliError,
     client::{ClientError, Page, types::List},
+    connection::timeouts::patiently,
     model::Selector,
+    output::{
+        Head, Object, Output, Row, aligned, all_pages, as_sent,
+        format::{bare, path},
+        name_of, objects, print_on,
+    },
 };
 
 /// The least time between two looks of `--watch`.
@@ -52,7 +50,7 @@ pub struct Listing {
 
 /// Who looks at the labels of a list's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum Labelled {
+pub(crate) enum Labelled {
     /// The API does.
     ByApi,
     /// The command line does.
@@ -63,7 +61,7 @@ pub(in crate::cli) enum Labelled {
 
 impl Listing {
     /// Shows the list whose pages `fetch` gives.
-    pub(in crate::cli) async fn show<R: Row + Serialize>(
+    pub(crate) async fn show<R: Row + Serialize>(
         &self,
         output: &Output,
         labelled: Labelled,

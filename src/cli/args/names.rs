@@ -9,8 +9,9 @@ use clap::Args;
 
 use super::confirm::{ConfirmArgs, agreed, can_ask};
 use crate::{
-    cli::{CliError, output::all_pages},
+    CliError,
     client::{Client, ClientError, Page},
+    output::all_pages,
 };
 
 /// How much of an id a script has to give: its letter, the dash and five characters. No name is like that by chance.
@@ -26,7 +27,7 @@ pub struct Names {
 
 /// What has names or ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum NamedKind {
+pub(crate) enum NamedKind {
     Agent,
     Config,
     Container,
@@ -39,7 +40,7 @@ pub(in crate::cli) enum NamedKind {
 
 /// How to handle an argument that is only a prefix of an object's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) enum PrefixPolicy {
+pub(crate) enum PrefixPolicy {
     /// Print the full name and continue: the command changes nothing, or prompts for confirmation anyway.
     Tell,
     /// Ask the user to confirm the match.
@@ -53,7 +54,7 @@ impl From<ConfirmArgs> for PrefixPolicy {
 }
 
 /// An object. Where it has only a name or only an id, that stands for both.
-pub(in crate::cli) struct Known {
+pub(crate) struct Known {
     pub name: String,
     id: String,
 }

@@ -7,19 +7,21 @@ use super::{
     names::{NamedKind, Names},
 };
 use crate::{
-    cli::{CliError, Context, containers::container::condition, output::word},
+    CliError, Context,
     client::{
         Client, ClientError, Condition,
         types::{AgentView, Changed, ContainerView, ManagerView},
     },
+    containers::container::condition,
     model::{ManagerId, Revision},
+    output::word,
 };
 
 /// What `rm` is for.
 #[derive(Debug, Args)]
 pub struct Removal {
     #[command(flatten)]
-    pub(in crate::cli) names: Names,
+    pub(crate) names: Names,
     /// Fail unless the object is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<Revision>,
@@ -29,7 +31,7 @@ pub struct Removal {
 
 impl Removal {
     /// Removes each object. `warning` says what that will do, and `done` is said of it afterwards.
-    pub(in crate::cli) async fn run(
+    pub(crate) async fn run(
         &self,
         context: &Context,
         kind: NamedKind,
@@ -49,14 +51,14 @@ impl Removal {
     }
 }
 
-pub(in crate::cli) fn of_agent(agent: &AgentView) -> String {
+pub(crate) fn of_agent(agent: &AgentView) -> String {
     format!(
         "Agent {} will be stopped, and its spec, history and checkpoints will be deleted. Running replicas: {} of {}.",
         agent.name, agent.counts.running, agent.spec.replicas
     )
 }
 
-pub(in crate::cli) fn of_container(container: &ContainerView) -> String {
+pub(crate) fn of_container(container: &ContainerView) -> String {
     format!(
         "Container {} is {}. Its record and labels will be deleted, and its runner will need a join token to rejoin.",
         container.name,
@@ -65,7 +67,7 @@ pub(in crate::cli) fn of_container(container: &ContainerView) -> String {
 }
 
 /// Says who goes, and how many failures the others will outlive.
-pub(in crate::cli) async fn of_manager(client: &Client, id: ManagerId) -> Result<String, CliError> {
+pub(crate) async fn of_manager(client: &Client, id: ManagerId) -> Result<String, CliError> {
     let all = client.managers().await?.items;
     let Some(manager) = all.iter().find(|manager| manager.id == id) else {
         return Err(CliError::missing(format!("there is no manager {id}")));

@@ -6,15 +6,13 @@ use clap::Args;
 
 use super::topology::{trip, warn_unanswered};
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{Row, ago, bytes, moment, word},
-    },
+    CliError, Context,
     client::{
         TrafficFilter,
         types::{ActivityPoint, TrafficEnd, TrafficPair},
     },
     model::RoundTrip,
+    output::{Row, ago, bytes, moment, word},
     terminal::units::lifetime,
 };
 
@@ -30,7 +28,7 @@ pub struct ActivityArgs {
 #[derive(Debug, Args)]
 pub struct TrafficArgs {
     /// Show only the messages from or to the agent, token, inbox or topic with this name
-    pub(in crate::cli) name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Show only senders and destinations whose name contains this text
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
@@ -99,7 +97,7 @@ pub(super) async fn activity(context: &Context, args: ActivityArgs) -> Result<()
     Ok(())
 }
 
-pub(in crate::cli) async fn traffic(context: &Context, args: TrafficArgs) -> Result<(), CliError> {
+pub(crate) async fn traffic(context: &Context, args: TrafficArgs) -> Result<(), CliError> {
     let filter = TrafficFilter {
         minutes: args.minutes,
         name: args.name,

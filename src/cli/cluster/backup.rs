@@ -7,16 +7,14 @@ use indicatif::ProgressBar;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    CliError, Context,
     backup_store::{Bucket, S3Access},
-    cli::{
-        CliError, Context,
-        output::{Row, age, bytes, or_dash, print_lines},
-    },
     client::{
         Client,
         types::{BackupDestinationView, BackupStatus},
     },
     model::{BackupKind, Revision},
+    output::{Row, age, bytes, or_dash, print_lines},
 };
 
 const POLL: Duration = Duration::from_millis(250);
@@ -97,7 +95,7 @@ pub(super) fn summary(status: &BackupStatus) -> String {
     if lines.is_empty() { lines } else { lines + "\n" }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: BackupCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: BackupCommand) -> Result<(), CliError> {
     let Context { client, output } = context;
     match verb {
         BackupCommand::Status => {

@@ -10,21 +10,19 @@ use serde::Serialize;
 
 use super::{activity, managers, settings, snapshot, topology};
 use crate::{
-    cli::{
-        CliError, Context,
-        access::{audit, authority, join_token},
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-            removal,
-        },
-        containers::container::condition,
-        liveness,
-        migrations::drain,
-        output::{Output, Row, age, destination::Destination, or_dash},
+    CliError, Context,
+    access::{audit, authority, join_token},
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
+        removal,
     },
     client::types::{BreakerView, CacheView, Check, CheckSet, ClusterStatus, Finalized},
+    containers::container::condition,
+    liveness,
+    migrations::drain,
     model::{ManagerId, Revision, error_chain},
+    output::{Output, Row, age, destination::Destination, or_dash},
     security::{Bundle, CA_CERT_FILE, SecurityError, files::Access},
     terminal::units::lifetime,
 };
@@ -221,11 +219,11 @@ impl Row for Check {
     }
 }
 
-pub(in crate::cli) fn yes(yes: bool) -> String {
+pub(crate) fn yes(yes: bool) -> String {
     if yes { "yes" } else { "no" }.to_owned()
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         ClusterCommand::Status => status(&client.cluster_status().await?, output),
@@ -317,22 +315,22 @@ fn status(status: &ClusterStatus, output: &Output) -> Result<(), CliError> {
             status.revision,
             status.answered_by,
         );
-        crate::cli::output::print_lines(&head)?;
-        crate::cli::output::print_lines(&managers::remarks(status))?;
+        crate::output::print_lines(&head)?;
+        crate::output::print_lines(&managers::remarks(status))?;
         if let Some(open) = &status.breaker {
             let line = format!(
                 "the circuit breaker has been open for {}: {}; see `quorate cluster breaker`\n\n",
                 age(open.opened_at),
                 open.reason
             );
-            crate::cli::output::print_lines(&line)?;
+            crate::output::print_lines(&line)?;
         }
         if let Some(ca) = &status.ca {
             authority::tell(ca)?;
         }
-        crate::cli::output::print_lines(&super::backup::summary(&status.backups))?;
+        crate::output::print_lines(&super::backup::summary(&status.backups))?;
         if let Some(cache) = &status.cache {
-            crate::cli::output::print_lines(&cache_line(cache))?;
+            crate::output::print_lines(&cache_line(cache))?;
         }
     }
     output.rows(&status.managers, status)
@@ -363,7 +361,7 @@ struct Made<'a> {
 }
 
 /// Creates a bootstrap directory. It needs no cluster.
-pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), CliError> {
+pub(crate) fn init(asked: &Init, output: &Output) -> Result<(), CliError> {
     let out = &asked.out;
     let failed =
         |error: SecurityError| CliError::local(error_chain(&error), "check the paths and their permissions");
@@ -404,7 +402,7 @@ pub(in crate::cli) fn init(asked: &Init, output: &Output) -> Result<(), CliError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::output::Format;
+    use crate::output::Format;
 
     #[test]
     fn a_bundle_is_made_once() {

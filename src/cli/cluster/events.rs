@@ -6,12 +6,10 @@ use clap::{
 };
 
 use crate::{
-    cli::{
-        Context,
-        output::{self, Output, Row, age, as_sent, moment, or_dash, word},
-    },
+    Context,
     client::{Client, EventFilter, Page, types::EventView},
     model::{EventId, ObjectKind, text::escaped},
+    output::{self, Output, Row, age, as_sent, moment, or_dash, word},
     terminal::error::CliError,
 };
 
@@ -29,10 +27,10 @@ pub struct EventsArgs {
     after: Option<EventId>,
     /// Show only events for this kind of object
     #[arg(long, value_parser = kind())]
-    pub(in crate::cli) kind: Option<ObjectKind>,
+    pub(crate) kind: Option<ObjectKind>,
     /// Show only events for objects with this name or id
     #[arg(long, value_name = "NAME")]
-    pub(in crate::cli) object: Option<String>,
+    pub(crate) object: Option<String>,
 }
 
 /// What events are about, and what they tell of it.
@@ -80,7 +78,7 @@ impl Row for EventView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, asked: EventsArgs) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, asked: EventsArgs) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let mut filter = EventFilter {
         after: asked.after,

@@ -6,12 +6,12 @@ use tokio::time::sleep;
 
 use super::commands::yes;
 use crate::{
-    cli::output::{Row, bytes, end, or_dash},
     client::{
         Client, ClientError,
         types::{Changed, ClusterStatus, ManagerView},
     },
     model::{ManagerId, text::escaped},
+    output::{Row, bytes, end, or_dash},
 };
 
 /// How long a removal waits without progress.
@@ -120,11 +120,7 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
 }
 
 /// Removes a manager, and waits while the others verify or fetch blobs.
-pub(in crate::cli) async fn remove(
-    client: &Client,
-    id: ManagerId,
-    force: bool,
-) -> Result<Changed, ClientError> {
+pub(crate) async fn remove(client: &Client, id: ManagerId, force: bool) -> Result<Changed, ClientError> {
     let (mut last_progress, mut since) = (String::new(), Instant::now());
     loop {
         let result = if force {

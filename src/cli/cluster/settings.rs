@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use clap::Args;
 
-use crate::{
-    cli::{CliError, Context, containers::container::pair, output::Row},
-    terminal::input,
-};
+use crate::{CliError, Context, containers::container::pair, output::Row, terminal::input};
 
 /// The arguments of `quorate cluster settings`.
 #[derive(Debug, Args)]

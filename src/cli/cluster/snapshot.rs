@@ -11,14 +11,12 @@ use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
 use crate::{
+    CliError, Context,
+    args::confirm::ConfirmArgs,
     backup_store::{Source, SourceError},
-    cli::{
-        CliError, Context,
-        args::confirm::ConfirmArgs,
-        output::{Output, age, aligned, bytes, destination::Destination, print},
-    },
     client::Client,
     model::error_chain,
+    output::{Output, age, aligned, bytes, destination::Destination, print},
     security::backup::{BackupError, Check, Key, Manifest, Seal},
     terminal::{input, progress, units::lifetime},
 };
@@ -140,7 +138,7 @@ impl Sealed {
     }
 }
 
-pub(in crate::cli) async fn inspect(sealed: &Sealed, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn inspect(sealed: &Sealed, output: &Output) -> Result<(), CliError> {
     let (key, scratch) = (sealed.key()?, std::env::temp_dir());
     let source = Source::find(&sealed.file, None, &scratch, |line| eprintln!("{line}")).await;
     let source = source.map_err(|error| {

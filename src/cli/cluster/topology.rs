@@ -1,16 +1,14 @@
 //! `quorate cluster topology`: the graph as text.
 
 use crate::{
-    cli::{
-        CliError,
-        output::{Output, or_dash, print_lines, word},
-    },
+    CliError,
     client::types::{ContainerNode, EngineNode, ManagerNode, Topology},
     model::{EngineId, RoundTrip},
+    output::{Output, or_dash, print_lines, word},
 };
 
 /// Draws it for people, or shows it as data.
-pub(in crate::cli) fn show(topology: &Topology, output: &Output) -> Result<(), CliError> {
+pub(crate) fn show(topology: &Topology, output: &Output) -> Result<(), CliError> {
     if !output.is_table() {
         return output.value(topology);
     }

@@ -6,12 +6,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::{
-        CliError, Global,
-        output::{Output, Row, or_dash, print_lines},
-    },
+    CliError, Global,
     client::{Client, ClientError},
     model::ManagerId,
+    output::{Output, Row, or_dash, print_lines},
 };
 
 /// The arguments of `quorate version`.
@@ -69,11 +67,7 @@ async fn ask(client: Client) -> (ManagerVersion, Option<ClientError>) {
 }
 
 /// Fails only where no manager answers.
-pub(in crate::cli) async fn run(
-    global: &Global,
-    asked: &VersionArgs,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(crate) async fn run(global: &Global, asked: &VersionArgs, output: &Output) -> Result<(), CliError> {
     let own = env!("CARGO_PKG_VERSION");
     if asked.client {
         return output.print_result(&format!("quorate {own}"), &json!({"client": own}));

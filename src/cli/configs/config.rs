@@ -6,21 +6,19 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            listing::{Labelled, Listing},
-            names::{NamedKind, PrefixPolicy},
-            removal::Removal,
-        },
-        containers::container::condition,
-        output::{self, Output, Row, age, bytes as size},
+    CliError, Context,
+    args::{
+        listing::{Labelled, Listing},
+        names::{NamedKind, PrefixPolicy},
+        removal::Removal,
     },
     client::{
         Client, Condition, ConfigEvent, ConfigRead, Page,
         types::{ConfigValue, ConfigView},
     },
+    containers::container::condition,
     model::{MAX_CONFIG_BYTES, Name, Revision, text::escaped},
+    output::{self, Output, Row, age, bytes as size},
     terminal::input,
 };
 
@@ -55,7 +53,7 @@ pub enum ConfigCommand {
 #[derive(Debug, Args)]
 pub struct Put {
     /// Config name
-    pub(in crate::cli) name: Name,
+    pub(crate) name: Name,
     /// File to read the value from; standard input if `-` or omitted
     #[arg(conflicts_with = "value")]
     file: Option<PathBuf>,
@@ -99,7 +97,7 @@ impl Row for ConfigView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: ConfigCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: ConfigCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         ConfigCommand::Put(put) => write(client, output, put).await,

@@ -5,18 +5,16 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            listing::{Labelled, Listing},
-            names::NamedKind,
-            removal::Removal,
-        },
-        containers::container::condition,
-        output::{Row, age, or_dash},
+    CliError, Context,
+    args::{
+        listing::{Labelled, Listing},
+        names::NamedKind,
+        removal::Removal,
     },
     client::{Condition, Page, types::SecretView},
+    containers::container::condition,
     model::{MAX_SECRET_BYTES, Name, Revision},
+    output::{Row, age, or_dash},
     terminal::input,
 };
 
@@ -64,7 +62,7 @@ impl Row for SecretView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: SecretCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: SecretCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         SecretCommand::Put {

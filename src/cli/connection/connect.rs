@@ -90,7 +90,7 @@ impl Text {
 }
 
 /// A cluster, and who is asking.
-pub(in crate::cli) struct Target {
+pub(crate) struct Target {
     pub endpoints: Vec<String>,
     /// The CA certificate, PEM.
     pub ca: Option<String>,
@@ -157,7 +157,7 @@ impl Connect {
     ///
     /// # Errors
     /// A usage failure that names what is missing.
-    pub(in crate::cli) fn target(&self) -> Result<Target, CliError> {
+    pub(crate) fn target(&self) -> Result<Target, CliError> {
         let given = self.given();
         let target = given.target()?;
         if let Some(found) = &target.found
@@ -171,7 +171,7 @@ impl Connect {
     }
 
     /// The token that is given as an argument, where `-` stands for standard input, or else by `--token` or `--token-file`.
-    pub(in crate::cli) fn token_argument(&self, argument: Option<&str>) -> Result<Option<String>, CliError> {
+    pub(crate) fn token_argument(&self, argument: Option<&str>) -> Result<Option<String>, CliError> {
         let text = match (argument, self.given().token_option()?) {
             (Some(_), Some(_)) => {
                 return Err(CliError::usage(
@@ -186,12 +186,12 @@ impl Connect {
         text.map(|text| text.read("a token")).transpose()
     }
 
-    pub(in crate::cli) fn endpoint_option(&self) -> Vec<String> {
+    pub(crate) fn endpoint_option(&self) -> Vec<String> {
         filled(self.endpoint.iter().map(String::as_str))
     }
 
     /// These options with a token that has already been read.
-    pub(in crate::cli) fn with_token(&self, token: Option<String>) -> Self {
+    pub(crate) fn with_token(&self, token: Option<String>) -> Self {
         Self {
             token,
             token_file: None,
@@ -201,7 +201,7 @@ impl Connect {
 
     /// As [`Self::target`], for a line that is still being typed. It prints no note. Where options name a cluster, its own
     /// token may be yet to come, so the environment's is not sent there.
-    pub(in crate::cli) fn unfinished_target(&self) -> Result<Target, CliError> {
+    pub(crate) fn unfinished_target(&self) -> Result<Target, CliError> {
         let given = self.given();
         let named = given.named_by_options()?.is_some();
         let variable =

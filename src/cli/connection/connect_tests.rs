@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ffi::OsStr, fs};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{cli::connection::contexts::Login, terminal::error};
+use crate::{connection::contexts::Login, terminal::error};
 
 /// A shell with some variables, in a directory that may have a `quorate dev`.
 #[derive(Default)]

@@ -25,7 +25,7 @@ const SIGN_INS_FILE: &str = "sign-ins.toml";
 /// The saved logins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(in crate::cli) struct Contexts {
+pub(crate) struct Contexts {
     /// The context that commands use by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<Name>,
@@ -36,7 +36,7 @@ pub(in crate::cli) struct Contexts {
 /// A cluster, and the user's token for it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(in crate::cli) struct Login {
+pub(crate) struct Login {
     /// The managers.
     pub endpoints: Vec<String>,
     /// The API token.
@@ -58,7 +58,7 @@ pub(in crate::cli) struct Login {
 /// The end of a single sign-on, and the choices with which a browser renews it. A job's has no issuer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::cli) struct SsoLogin {
+pub(crate) struct SsoLogin {
     pub expires_at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
@@ -99,7 +99,7 @@ impl std::fmt::Debug for Login {
 }
 
 /// The path of `contexts.toml`, or `None` if the user has no home directory.
-pub(in crate::cli) fn path(variable: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+pub(crate) fn path(variable: &dyn Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     // A relative path is ignored (XDG Base Directory Specification).
     let whole = |name| {
         variable(name)

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(600);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Updates the context `name`, if a check is due or `now` is set. A failure is ignored, and the next check repeats the attempt.
-pub(in crate::cli) async fn follow(client: &Client, name: &Name, now: bool) {
+pub(crate) async fn follow(client: &Client, name: &Name, now: bool) {
     let Some(path) = contexts::path(&|name| std::env::var_os(name)) else {
         return;
     };

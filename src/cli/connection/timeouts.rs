@@ -16,7 +16,7 @@ const LONGEST: u64 = 24 * 3600;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Reads `--timeout`.
-pub(in crate::cli) fn timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     match lifetime(text)? {
         seconds @ ..=LONGEST => Ok(Duration::from_secs(seconds)),
         _ => Err("the timeout must be at most 24h".into()),
@@ -24,9 +24,7 @@ pub(in crate::cli) fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads something, for as long as it takes the managers to answer. It says once that it waits.
-pub(in crate::cli) async fn patiently<T>(
-    read: impl AsyncFn() -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
+pub(crate) async fn patiently<T>(read: impl AsyncFn() -> Result<T, ClientError>) -> Result<T, ClientError> {
     let mut told = false;
     loop {
         match read().await {

@@ -6,23 +6,21 @@ use clap::Subcommand;
 
 use super::{details::show, stats};
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::{agreed, can_ask},
-            listing::{Labelled, Listing},
-            names::{NamedKind, Names, PrefixPolicy},
-            removal::{self, Removal},
-        },
-        migrations::drain,
-        output::{Row, age, ago, bytes, or_dash, word},
-        streams::echo::echoed,
+    CliError, Context,
+    args::{
+        confirm::{agreed, can_ask},
+        listing::{Labelled, Listing},
+        names::{NamedKind, Names, PrefixPolicy},
+        removal::{self, Removal},
     },
     client::{
         Condition, ExecTarget, Page,
         types::{ApproveRequest, ContainerRequest, ContainerView, CordonRequest, LabelRequest},
     },
+    migrations::drain,
     model::{DrainState, HealthStatus, Labels, Name, Resources, Revision},
+    output::{Row, age, ago, bytes, or_dash, word},
+    streams::echo::echoed,
     terminal::units::{cpu, lifetime, size},
 };
 
@@ -44,7 +42,7 @@ pub enum ContainerCommand {
         last: u64,
     },
     /// Run a command in a container as the runner's user (requires the admin role)
-    Exec(crate::cli::streams::exec::ExecArgs),
+    Exec(crate::streams::exec::ExecArgs),
     /// Measure latency and throughput to a container by sending data there and back
     Echo {
         /// Container name or id
@@ -131,7 +129,7 @@ pub enum ContainerCommand {
 }
 
 /// `key=value`.
-pub(in crate::cli) fn pair(text: &str) -> Result<(String, String), String> {
+pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("`{text}` is not of the form key=value")),
@@ -139,13 +137,13 @@ pub(in crate::cli) fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// Labels out of pairs.
-pub(in crate::cli) fn labels(pairs: Vec<(String, String)>) -> Result<Labels, CliError> {
+pub(crate) fn labels(pairs: Vec<(String, String)>) -> Result<Labels, CliError> {
     let pairs: BTreeMap<_, _> = pairs.into_iter().collect();
     Labels::new(pairs).map_err(|error| CliError::usage(error.to_string(), "write it as --label key=value"))
 }
 
 /// What a change expects.
-pub(in crate::cli) fn condition(version: Option<Revision>) -> Condition {
+pub(crate) fn condition(version: Option<Revision>) -> Condition {
     version.map_or(Condition::Any, Condition::Version)
 }
 
@@ -330,7 +328,7 @@ impl ContainerCommand {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, mut verb: ContainerCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, mut verb: ContainerCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
         *name = NamedKind::Container.whole(client, name, begun).await?;

@@ -1,12 +1,10 @@
 //! The details that `quorate container get` prints below the container's row: its labels, and the host information from its runner.
 
 use crate::{
-    cli::{
-        CliError,
-        output::{Output, Row, bytes, or_dash, word},
-    },
+    CliError,
     client::types::ContainerView,
     model::HostInfo,
+    output::{Output, Row, bytes, or_dash, word},
 };
 
 /// A label, and who tells it.
@@ -83,7 +81,7 @@ fn facts(found: &HostInfo) -> [Fact; 8] {
 }
 
 /// A container; for people also its labels and what its runner found.
-pub(in crate::cli) fn show(output: &Output, container: &ContainerView) -> Result<(), CliError> {
+pub(crate) fn show(output: &Output, container: &ContainerView) -> Result<(), CliError> {
     output.one(container)?;
     if !output.is_table() {
         return Ok(());

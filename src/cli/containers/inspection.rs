@@ -5,16 +5,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::{
-    cli::output::all_pages,
     client::{Client, Page},
     model::ContainerState,
+    output::all_pages,
 };
 
 /// How long a command waits for a first inspection. A runner gives an interpreter five seconds to print its version.
 const WAIT: Duration = Duration::from_secs(15);
 
 /// Whether a command that has waited since `began` should wait longer for the first inspection of a ready container.
-pub(in crate::cli) async fn is_pending(client: &Client, began: Instant) -> bool {
+pub(crate) async fn is_pending(client: &Client, began: Instant) -> bool {
     if began.elapsed() >= WAIT {
         return false;
     }

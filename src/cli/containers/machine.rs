@@ -7,13 +7,11 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        migrations::drain::{self, DrainOptions, DrainTargets},
-        output::{Row, or_dash},
-    },
+    CliError, Context,
     client::{Client, Condition, types::CordonRequest},
+    migrations::drain::{self, DrainOptions, DrainTargets},
     model::{ContainerState, MACHINE_KEY, Name},
+    output::{Row, or_dash},
     project::python::Inventory,
 };
 
@@ -156,7 +154,7 @@ async fn cordon(context: &Context, name: &str, request: Option<CordonRequest>) -
         .print_result(&sentence, &json!({"name": name, "containers": containers}))
 }
 
-pub(in crate::cli) async fn run(context: &Context, args: MachineArgs) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, args: MachineArgs) -> Result<(), CliError> {
     let client = &context.client;
     match args.verb {
         MachineCommand::Ls => {

@@ -3,12 +3,10 @@
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        CliError,
-        output::{Output, Row, bytes},
-    },
+    CliError,
     client::types::{ContainerStats, SampleView},
     model::Sample,
+    output::{Output, Row, bytes},
 };
 
 /// One metric over the time that was asked for.

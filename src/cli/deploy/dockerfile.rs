@@ -11,9 +11,10 @@ use tokio::time::Instant;
 
 use super::Deployment;
 use crate::{
-    cli::{CliError, output::bytes},
+    CliError,
     client::Client,
     model::{AgentSpec, text::escaped},
+    output::bytes,
     project::{
         directory::{Project, recipe::DOCKERFILE},
         dockerfile::{Plan, Scratch, build, config::ImageConfig, layers},

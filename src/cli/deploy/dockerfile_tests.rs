@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::DeployArgs;
 use crate::{
-    cli::CliError,
+    CliError,
     model::AgentSpec,
     project::{
         directory::{

@@ -6,10 +6,12 @@ use tokio::time::timeout;
 
 use super::Deployment;
 use crate::{
+    CliError,
+    agents::find,
     archive,
-    cli::{CliError, agents::find, output::all_pages},
     client::{Client, Page},
     model::{AgentKind, AgentSpec, FILES_NOTE, text::escaped},
+    output::all_pages,
     project::{
         directory::Settings,
         drafts::{Draft, databases, files},

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::{
-    cli::deploy::tests::{plan_of, specs_of},
+    deploy::tests::{plan_of, specs_of},
     model::{AgentKind, AgentSpec},
     project::{drafts::notices::exposure_hint, fixture::assert_fails, infer::commands::Command},
 };

@@ -11,8 +11,9 @@ use clap::Args;
 use serde_json::json;
 
 use crate::{
-    cli::{CliError, output::Output},
+    CliError,
     model::{ExposeProtocol, Name},
+    output::Output,
     project::{
         directory::{Location, PROJECT_FILE, Project},
         drafts::specs::DEFAULT_PORT,
@@ -63,7 +64,7 @@ pub struct InitArgs {
     name: Option<Name>,
 }
 
-pub(in crate::cli) fn run(asked: InitArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) fn run(asked: InitArgs, output: &Output) -> Result<(), CliError> {
     if !asked.path.is_dir() {
         let what = format!("{} is not a directory", asked.path.display());
         return Err(CliError::usage(what, "name the project's directory"));

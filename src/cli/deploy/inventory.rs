@@ -5,11 +5,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    cli::{containers::inspection, output::all_pages},
     client::{
         Client, ClientError, Page,
         types::{ContainerView, PoolView},
     },
+    containers::inspection,
+    output::all_pages,
     project::python::Inventory,
 };
 

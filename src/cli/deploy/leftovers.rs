@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use super::Deployment;
 use crate::{
-    cli::{CliError, agents::find, output::all_pages},
+    CliError,
+    agents::find,
     client::{Client, ClientError, Page},
     model::{AgentKind, AgentSpec, Desired, Labels},
+    output::all_pages,
     project::{
         directory::Project,
         drafts::{DEPLOYMENT_LABEL, Draft, SOURCE_LABEL, release::own_command},

@@ -106,10 +106,10 @@ pub struct DeployArgs {
     #[command(flatten)]
     dockerfile: dockerfile::DockerfileArgs,
     #[command(flatten)]
-    pub(in crate::cli) spec: SpecArgs,
+    pub(crate) spec: SpecArgs,
     /// The global `--verbose`.
     #[arg(skip)]
-    pub(in crate::cli) verbose: bool,
+    pub(crate) verbose: bool,
 }
 
 impl DeployArgs {

@@ -2,12 +2,10 @@
 
 use super::{Deployment, changes::Changes, submit::successor};
 use crate::{
-    cli::{
-        CliError,
-        agents::{
-            data_loss::{Invocation, warn_of_separate_files},
-            find,
-        },
+    CliError,
+    agents::{
+        data_loss::{Invocation, warn_of_separate_files},
+        find,
     },
     model::text::escaped,
     project::drafts::Draft,

@@ -2,12 +2,10 @@
 
 use super::{Deployment, submit::successor};
 use crate::{
-    cli::{
-        CliError,
-        agents::{
-            apply::quota::{Origin, Quotas},
-            find,
-        },
+    CliError,
+    agents::{
+        apply::quota::{Origin, Quotas},
+        find,
     },
     client::types::AgentView,
     model::Name,

@@ -11,10 +11,8 @@ use tokio::time::Instant;
 
 use super::{DeployArgs, details::Details, startup, submit::Submitted};
 use crate::{
-    cli::{
-        CliError,
-        agents::{find, goal::Goal, job, wait},
-    },
+    CliError,
+    agents::{find, goal::Goal, job, wait},
     client::{AgentAction, Client, Condition, LogFilter, types::AgentView},
     model::{AgentKind, AgentSpec, OutputSource},
     project::drafts::{

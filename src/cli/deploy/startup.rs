@@ -9,10 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{DeployArgs, details::Details, submit::Submitted};
 use crate::{
-    cli::{
-        CliError,
-        agents::{goal::Goal, wait},
-    },
+    CliError,
+    agents::{goal::Goal, wait},
     client::{
         AgentAction, Client, ClientError, ExecTarget, LogFilter,
         types::{AgentView, LogLine, ReplicaView},

@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::{
-    cli::CliError,
+    CliError,
     client::{AgentAction, Client, ClientError, Condition, types::AgentView},
     model::{
         AgentSpec, Bundles, Generation, Labels, Name, Revision,
@@ -65,7 +65,7 @@ pub(super) async fn submit(client: &Client, draft: &Draft) -> Result<Submitted, 
         let spec = successor(draft, &agent);
         let mut wanted = json!(spec);
         restore(&json!(agent.spec), &sent["spec"], &mut wanted, StandIns::Literal);
-        crate::cli::agents::digest::resolve(client, name, &sent["spec"], &mut wanted).await?;
+        crate::agents::digest::resolve(client, name, &sent["spec"], &mut wanted).await?;
         let (changed, mut revision) = (wanted != sent["spec"], agent.version);
         if changed {
             let (update, condition) = (AgentAction::UpdateJson(&wanted), Condition::Version(revision));

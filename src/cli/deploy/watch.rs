@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Deployment;
 use crate::{
-    cli::CliError,
+    CliError,
     model::text::escaped,
     project::{
         blocking,

@@ -6,17 +6,15 @@ use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::listing::{Labelled, Listing},
-        connection::timeouts::patiently,
-        output::{Row, age, all_pages, or_dash, word},
-    },
+    CliError, Context,
+    args::listing::{Labelled, Listing},
     client::{
         Client, ClientError, Page,
         types::{ContainerView, DiscoveryView, FindingView, List, ScanRequest, ScanView},
     },
+    connection::timeouts::patiently,
     model::{Cidr, ContainerState, ScanId},
+    output::{Row, age, all_pages, or_dash, word},
 };
 
 /// Between two looks at a scan that is waited for.
@@ -132,7 +130,7 @@ impl Row for Candidate {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: DiscoveryCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: DiscoveryCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         DiscoveryCommand::Scan(asked) => scan(context, asked).await,
@@ -178,7 +176,7 @@ fn findings(context: &Context, view: &DiscoveryView) -> Result<(), CliError> {
     if !context.output.is_table() || view.findings.is_empty() {
         return Ok(());
     }
-    crate::cli::output::print(b"\n")?;
+    crate::output::print(b"\n")?;
     context.output.rows(&view.findings, view)
 }
 

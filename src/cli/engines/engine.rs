@@ -4,20 +4,18 @@ use clap::Subcommand;
 
 use super::network;
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            listing::{Labelled, Listing},
-            names::{NamedKind, Names, PrefixPolicy},
-            removal::Removal,
-        },
-        output::{Row, age, or_dash, word},
+    CliError, Context,
+    args::{
+        listing::{Labelled, Listing},
+        names::{NamedKind, Names, PrefixPolicy},
+        removal::Removal,
     },
     client::{
         Page,
         types::{EngineRequest, EngineView},
     },
     model::{EngineUrl, Name},
+    output::{Row, age, or_dash, word},
 };
 
 /// The subcommands of `quorate engine`.
@@ -76,7 +74,7 @@ impl Row for EngineView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: EngineCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: EngineCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         EngineCommand::Add { name, url } => {

@@ -3,13 +3,11 @@
 use clap::Args;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        containers::container::{labels, pair},
-        output::{Row, or_dash, word},
-    },
+    CliError, Context,
     client::{Condition, types::ImagePolicyView},
+    containers::container::{labels, pair},
     model::{Grant, ImagePolicy, Name, NetworkName, UploadPolicy},
+    output::{Row, or_dash, word},
     terminal::units::{cpu, seconds, size},
 };
 

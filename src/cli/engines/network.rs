@@ -3,21 +3,19 @@
 use clap::Subcommand;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-            names::{NamedKind, PrefixPolicy},
-        },
-        containers::container::{labels, pair},
-        output::{Row, or_dash},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
+        names::{NamedKind, PrefixPolicy},
     },
     client::{
         Page,
         types::{NetworkChanged, NetworkConnect, NetworkDisconnect, NetworkRequest, NetworkView},
     },
+    containers::container::{labels, pair},
     model::{Name, NetworkName},
+    output::{Row, or_dash},
 };
 
 /// The subcommands of `quorate engine network`.
@@ -111,7 +109,7 @@ impl Row for NetworkView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: NetworkCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: NetworkCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     let said = |done: &NetworkChanged, what: &str| {
         let (network, engine) = (&done.network, &done.engine);

@@ -7,18 +7,16 @@ use super::{
     projects::{self, ProjectArgs},
 };
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            listing::{Labelled, Listing},
-            names::{NamedKind, Names, PrefixPolicy},
-            removal::Removal,
-        },
-        containers::container::{labels, pair},
-        output::{Row, age, or_dash, word},
+    CliError, Context,
+    args::{
+        listing::{Labelled, Listing},
+        names::{NamedKind, Names, PrefixPolicy},
+        removal::Removal,
     },
     client::{Condition, Page, types::PoolView},
+    containers::container::{labels, pair},
     model::{Name, NetworkName, PoolSpec, Volume},
+    output::{Row, age, or_dash, word},
     terminal::units::{cpu, seconds, size},
 };
 
@@ -180,7 +178,7 @@ impl Row for PoolView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: PoolCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: PoolCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         PoolCommand::Create(fields) => {

@@ -3,8 +3,10 @@
 use clap::Args;
 
 use crate::{
-    cli::{CliError, Context, args::confirm::ConfirmArgs, output::Row},
+    CliError, Context,
+    args::confirm::ConfirmArgs,
     model::{Name, ProjectHome},
+    output::Row,
 };
 
 /// The arguments of `quorate pool projects`.

@@ -5,15 +5,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{Row, end, or_dash, word},
-    },
+    CliError, Context,
     client::{
         Client,
         types::{ExposedAgent, GatewayCertificate},
     },
     model::{CertificateState, HostName},
+    output::{Row, end, or_dash, word},
 };
 
 const POLL: Duration = Duration::from_millis(250);

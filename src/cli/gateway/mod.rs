@@ -7,11 +7,8 @@ use std::{fmt::Display, time::Duration};
 use clap::Subcommand;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        args::listing::{Labelled, Listing},
-        output::{Row, or_dash, print_lines, word},
-    },
+    CliError, Context,
+    args::listing::{Labelled, Listing},
     client::{
         Client, Condition, Page,
         types::{ExposedAgent, GatewayListener},
@@ -20,6 +17,7 @@ use crate::{
         AgentSpec, CertificateState, ExposeAuth, GatewayPolicy, HostName, HostPattern, NamePattern,
         text::escaped,
     },
+    output::{Row, or_dash, print_lines, word},
 };
 
 const TURN_ON: &str = "an admin can run `quorate cluster settings gateway.listen=0.0.0.0:7404`, or set that key in their configuration";

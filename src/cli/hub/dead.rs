@@ -8,13 +8,10 @@ use serde_json::json;
 
 use super::subscribe::{as_value, payload, trace_id};
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-        },
-        output::{Row, age, aligned, bytes, moment, or_dash, print, word},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
     },
     client::{
         Page, originals,
@@ -25,6 +22,7 @@ use crate::{
         hub::MessageView,
         text::{escaped_text, sanitize},
     },
+    output::{Row, age, aligned, bytes, moment, or_dash, print, word},
 };
 
 /// Characters of a payload that a wide table shows.
@@ -65,13 +63,13 @@ pub enum DeadLetterCommand {
 pub struct DeadLetterArgs {
     /// Dead letter numbers, as shown by `quorate hub dead-letters ls`
     #[arg(value_name = "NUMBER")]
-    pub(in crate::cli) numbers: Vec<u64>,
+    pub(crate) numbers: Vec<u64>,
     /// Select all current dead letters
     #[arg(long)]
-    pub(in crate::cli) all: bool,
+    pub(crate) all: bool,
     /// With --all, select only the dead letters of this agent or inbox
     #[arg(long, conflicts_with = "numbers")]
-    pub(in crate::cli) name: Option<Name>,
+    pub(crate) name: Option<Name>,
 }
 
 impl DeadLetterArgs {

@@ -10,24 +10,22 @@ use serde_json::value::RawValue;
 
 use super::subscribe::payload;
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-        },
-        containers::container::condition,
-        output::{Row, age, aligned, bytes, moment, or_dash, print, print_raw, word},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
     },
     client::{
         Condition, KeyFilter, Page,
         types::{KeyView, StateDetails},
     },
+    containers::container::condition,
     model::{
         Name,
         hub::{Address, MAX_STATE_BYTES, StateOwner, TimerView},
         text::{escaped, escaped_text, sanitize},
     },
+    output::{Row, age, aligned, bytes, moment, or_dash, print, print_raw, word},
     terminal::input,
 };
 
@@ -76,7 +74,7 @@ pub enum KeyCommand {
 #[derive(Debug, Args)]
 pub struct Put {
     /// AGENT@KEY, or AGENT/2 for the state of a replica
-    pub(in crate::cli) address: OwnerAddress,
+    pub(crate) address: OwnerAddress,
     /// File to read the JSON from; standard input if `-` or omitted
     #[arg(conflicts_with = "value")]
     file: Option<PathBuf>,
@@ -93,7 +91,7 @@ pub struct Put {
 
 /// The address of a key or a replica.
 #[derive(Debug, Clone)]
-pub struct OwnerAddress(pub(in crate::cli) Name, StateOwner);
+pub struct OwnerAddress(pub(crate) Name, StateOwner);
 
 impl FromStr for OwnerAddress {
     type Err = String;
@@ -186,7 +184,7 @@ fn details(details: &StateDetails) -> String {
         + &format!("\n{}\n", escaped_text(state))
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: KeyCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: KeyCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         KeyCommand::Ls {

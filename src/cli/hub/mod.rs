@@ -98,11 +98,11 @@ pub enum InboxVerb {
 #[derive(Debug, Args)]
 pub struct InboxFields {
     /// Inbox name
-    pub(in crate::cli) name: Name,
+    pub(crate) name: Name,
     /// Subscribe to message topics, such as `shop.>`; `*` matches one dot-separated segment, and a trailing `>` matches the
     /// rest (repeatable; replaces the current list)
     #[arg(long, value_name = "PATTERN")]
-    pub(in crate::cli) subscribe: Vec<TopicPattern>,
+    pub(crate) subscribe: Vec<TopicPattern>,
     /// Remove all topic subscriptions of the inbox
     #[arg(long, conflicts_with = "subscribe")]
     unsubscribe: bool,

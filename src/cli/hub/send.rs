@@ -13,16 +13,14 @@ use tokio::time::{Instant, sleep};
 
 use super::subscribe::{as_value, payload};
 use crate::{
-    cli::{
-        CliError, Context,
-        containers::container::pair,
-        output::{print, print_raw},
-    },
+    CliError, Context,
     client::ClientError,
+    containers::container::pair,
     model::{
         Name,
         hub::{Address, MAX_HUB_WAIT, MAX_PAYLOAD_BYTES, MessagePriority, MessageView, NewMessage, SendAck},
     },
+    output::{print, print_raw},
     terminal::{
         input,
         units::{lifetime, seconds},
@@ -40,10 +38,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A message.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Message {
+pub(crate) struct Message {
     /// Destination: AGENT, AGENT/2 (one replica), topic:TOPIC, container:NAME, inbox:NAME, all (every agent), or
     /// reply:NUMBER (a reply to that request)
-    pub(in crate::cli) to: Address,
+    pub(crate) to: Address,
     /// Payload text; without a payload or --file, the message is empty
     #[arg(allow_negative_numbers = true)]
     payload: Option<String>,
@@ -83,10 +81,10 @@ pub(in crate::cli) struct Message {
 #[derive(Debug, Args)]
 pub struct Send {
     #[command(flatten)]
-    pub(in crate::cli) message: Message,
+    pub(crate) message: Message,
     /// Inbox that receives the receipts or, for a reply, the inbox that received the request
     #[arg(long, value_name = "NAME")]
-    pub(in crate::cli) inbox: Option<Name>,
+    pub(crate) inbox: Option<Name>,
     /// Send a receipt to --inbox when the message is delivered, is acknowledged or fails
     #[arg(long, requires = "inbox")]
     receipts: bool,
@@ -96,7 +94,7 @@ pub struct Send {
 #[derive(Debug, Args)]
 pub struct Request {
     #[command(flatten)]
-    pub(in crate::cli) message: Message,
+    pub(crate) message: Message,
     /// Time to wait for the reply: at most 1h, or 1m for a transient request
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lifetime)]
     wait: u64,

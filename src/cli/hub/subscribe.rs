@@ -9,16 +9,14 @@ use tokio::time::sleep;
 
 use super::known_inbox;
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{Output, bytes, moment, print_on, word},
-    },
+    CliError, Context,
     client::{ClientError, Watched, originals},
     model::{
         Name,
         hub::{MessageKind, MessageView, ReceiveRequest, TopicPattern},
         text::escaped,
     },
+    output::{Output, bytes, moment, print_on, word},
 };
 
 /// The messages that are taken out of an inbox at a time.
@@ -35,11 +33,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct SubscribeArgs {
     /// Topic pattern: `*` matches one dot-separated segment, and a trailing `>` matches the rest
     #[arg(required_unless_present = "inbox")]
-    pub(in crate::cli) pattern: Option<TopicPattern>,
+    pub(crate) pattern: Option<TopicPattern>,
     /// Read from this inbox, which stores messages while no reader is connected. The inbox is created if needed, and is
     /// subscribed to PATTERN
     #[arg(long, value_name = "NAME")]
-    pub(in crate::cli) inbox: Option<Name>,
+    pub(crate) inbox: Option<Name>,
     /// Exit after this many messages
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,

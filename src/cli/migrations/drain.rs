@@ -8,17 +8,15 @@ use tokio::time::sleep;
 
 use super::migration::{LOOK, progress};
 use crate::{
-    cli::{
-        CliError, Context,
-        args::names::{NamedKind, PrefixPolicy},
-        connection::timeouts::patiently,
-        output::Row,
-    },
+    CliError, Context,
+    args::names::{NamedKind, PrefixPolicy},
     client::{
         Client, Page,
         types::{ContainerSelection, DrainManyRequest, DrainRequest, MigrationView, PlannedMove, Selected},
     },
+    connection::timeouts::patiently,
     model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
+    output::Row,
     terminal::{progress::Lines, units::lifetime},
 };
 
@@ -48,7 +46,7 @@ pub struct Drain {
 
 /// The options that all drain commands share.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct DrainOptions {
+pub(crate) struct DrainOptions {
     /// Time limit for the drain, such as `10m` [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     deadline: Option<u64>,
@@ -71,13 +69,13 @@ enum Late {
 }
 
 impl DrainOptions {
-    pub(in crate::cli) fn of(self, which: DrainTargets) -> Drain {
+    pub(crate) fn of(self, which: DrainTargets) -> Drain {
         Drain { which, options: self }
     }
 }
 
 impl DrainTargets {
-    pub(in crate::cli) fn matching(selector: Constraints) -> Self {
+    pub(crate) fn matching(selector: Constraints) -> Self {
         Self {
             name: None,
             engine: None,
@@ -116,7 +114,7 @@ fn counted(containers: &[String]) -> String {
     }
 }
 
-pub(in crate::cli) async fn drain(
+pub(crate) async fn drain(
     Context { client, output }: &Context,
     Drain {
         which,
@@ -156,7 +154,7 @@ pub(in crate::cli) async fn drain(
 }
 
 /// Drains containers in this order, and waits until their replicas run elsewhere.
-pub(in crate::cli) async fn drain_each(
+pub(crate) async fn drain_each(
     client: &Client,
     containers: &[String],
     request: DrainRequest,
@@ -304,7 +302,7 @@ async fn show_migrations(
     Ok(())
 }
 
-pub(in crate::cli) async fn undrain(
+pub(crate) async fn undrain(
     Context { client, output }: &Context,
     which: DrainTargets,
 ) -> Result<(), CliError> {
@@ -350,7 +348,7 @@ impl Row for PlannedMove {
     }
 }
 
-pub(in crate::cli) async fn rebalance(
+pub(crate) async fn rebalance(
     Context { client, output }: &Context,
     asked: Rebalance,
 ) -> Result<(), CliError> {

@@ -6,23 +6,21 @@ use clap::{Args, Subcommand};
 use tokio::time::sleep;
 
 use crate::{
-    cli::{
-        CliError, Context,
-        agents::wait::NOT_LISTENING,
-        args::listing::{Labelled, Listing},
-        connection::timeouts::patiently,
-        output::{Row, age, or_dash, word},
-    },
+    CliError, Context,
+    agents::wait::NOT_LISTENING,
+    args::listing::{Labelled, Listing},
     client::{
         Page,
         types::{MigrateRequest, MigrationView},
     },
+    connection::timeouts::patiently,
     model::{MigrationStep, Name},
+    output::{Row, age, or_dash, word},
     terminal::progress::Lines,
 };
 
 /// Between two looks at what is being moved.
-pub(in crate::cli) const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
 /// The subcommands of `quorate migration`.
 #[derive(Debug, Subcommand)]
@@ -81,7 +79,7 @@ impl Row for MigrationView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: MigrationCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: MigrationCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         MigrationCommand::Ls(listing) => {
@@ -106,10 +104,7 @@ pub(super) fn progress(step: MigrationStep, reason: &str) -> String {
 }
 
 /// Moves a replica, and shows each step until it is done or can't be. Each step has a deadline of its own.
-pub(in crate::cli) async fn migrate(
-    Context { client, output }: &Context,
-    asked: Migrate,
-) -> Result<(), CliError> {
+pub(crate) async fn migrate(Context { client, output }: &Context, asked: Migrate) -> Result<(), CliError> {
     let Migrate {
         name,
         replica,

@@ -16,7 +16,7 @@ use crate::{
 /// As many links as Linux follows in one path.
 const MAX_LINKS: usize = 40;
 
-pub(in crate::cli) enum Destination {
+pub(crate) enum Destination {
     /// A regular file, which may not exist yet. The path is not a link, so a rename may replace it.
     File(PathBuf),
     /// A pipe or a device, which is written in place.
@@ -27,7 +27,7 @@ pub(in crate::cli) enum Destination {
 
 impl Destination {
     /// Finds out what a path leads to. Opening a named pipe waits for its reader.
-    pub(in crate::cli) fn open(path: &Path) -> Result<Self, CliError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, CliError> {
         Self::resolve(path).map_err(|error| unwritable(path, &error))
     }
 
@@ -47,12 +47,12 @@ impl Destination {
         }
     }
 
-    pub(in crate::cli) fn is_stdout(&self) -> bool {
+    pub(crate) fn is_stdout(&self) -> bool {
         matches!(self, Self::Stdout(_))
     }
 
     /// Writes the whole content. A regular file is replaced atomically. `path` is the name that the user gave.
-    pub(in crate::cli) fn write(&self, path: &Path, content: &[u8], access: Access) -> Result<(), CliError> {
+    pub(crate) fn write(&self, path: &Path, content: &[u8], access: Access) -> Result<(), CliError> {
         match self {
             Self::File(target) => files::write(target, content, access)
                 .map_err(|error| CliError::local(error_chain(&error), CHECK_THE_PATH)),

@@ -48,7 +48,7 @@ impl FromStr for Format {
 pub struct Template(Vec<(String, Option<JsonPath>)>);
 
 /// A path of RFC 9535. Its `$` may be left out.
-pub(in crate::cli) fn path(text: &str) -> Result<JsonPath, String> {
+pub(crate) fn path(text: &str) -> Result<JsonPath, String> {
     let whole = format!("${}", text.trim().trim_start_matches('$'));
     JsonPath::parse(&whole).map_err(|why| {
         format!("`{text}` is not a valid JSONPath ({why}); expected a path such as `.items[*].name`")
@@ -79,7 +79,7 @@ impl FromStr for Template {
 }
 
 /// A text without its quotes, and anything else as JSON.
-pub(in crate::cli) fn bare(value: &Value) -> String {
+pub(crate) fn bare(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::{cli::output::bytes, client::types::EchoView};
+use crate::{client::types::EchoView, output::bytes};
 
 /// What came of an echo.
-pub(in crate::cli) fn echoed(view: &EchoView) -> String {
+pub(crate) fn echoed(view: &EchoView) -> String {
     let [opened, took] = [view.opened_micros, view.took_micros].map(Duration::from_micros);
     // A time below a microsecond is none.
     let rate = (u128::from(view.bytes) * 1_000_000 / u128::from(view.took_micros.max(1))) as u64;

@@ -19,8 +19,9 @@ use tokio::{
 };
 
 use crate::{
-    cli::{CliError, interrupt},
+    CliError,
     client::{Client, ExecReceiver, ExecTarget},
+    interrupt,
     model::{ExecInput, ExecOutput, ProcessSignal, TerminalSize, text::escaped_text},
 };
 

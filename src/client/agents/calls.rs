@@ -11,16 +11,14 @@ use serde_json::{Value, json};
 
 use super::updates::with_unknown;
 use crate::{
-    client::{
-        Client, ClientError, Condition, Page,
-        request::{lenient::decode, send::Outgoing},
-        resources::at,
-        types::{
-            AgentView, Changed, Created, DryRun, GenerationView, List, PlacementExplanation, RollbackRequest,
-            ScaleRequest, SecretView,
-        },
-    },
+    Client, ClientError, Condition, Page,
     model::{AgentSpec, Generation, UPLOAD_REGISTRY, registry_of},
+    request::{lenient::decode, send::Outgoing},
+    resources::at,
+    types::{
+        AgentView, Changed, Created, DryRun, GenerationView, List, PlacementExplanation, RollbackRequest,
+        ScaleRequest, SecretView,
+    },
 };
 
 /// What can be asked for an agent that is there.

@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 
-use crate::client::{
+use crate::{
     Client, ClientError, Page,
     request::send::Outgoing,
     resources::at,

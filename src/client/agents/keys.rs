@@ -4,13 +4,11 @@ use reqwest::Method;
 use serde_json::value::RawValue;
 
 use crate::{
-    client::{
-        Client, ClientError, Condition, Page,
-        request::send::Outgoing,
-        resources::at,
-        types::{Changed, KeyView, List, StateDetails, StatePut, StateRequest},
-    },
+    Client, ClientError, Condition, Page,
     model::hub::StateOwner,
+    request::send::Outgoing,
+    resources::at,
+    types::{Changed, KeyView, List, StateDetails, StatePut, StateRequest},
 };
 
 /// The filters of a list of keys.

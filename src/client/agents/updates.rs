@@ -7,16 +7,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{
-    client::{
-        Client, ClientError,
-        request::{lenient::decode_with_original, originals::Original, send::Outgoing},
-    },
+    Client, ClientError,
     model::unknown::{StandIns, restore},
+    request::{lenient::decode_with_original, originals::Original, send::Outgoing},
 };
 
 impl Client {
     /// Reads an object. Returns its JSON if it exists and a `T` does not hold all of it.
-    pub(in crate::client) async fn original<T: DeserializeOwned>(
+    pub(crate) async fn original<T: DeserializeOwned>(
         &self,
         request: Outgoing,
     ) -> Result<Option<Original>, ClientError> {
@@ -32,7 +30,7 @@ impl Client {
 }
 
 /// `edited`, with the unknown fields and values that `original` has at the JSON pointer `at`.
-pub(in crate::client) fn with_unknown(mut edited: Value, original: Option<&Original>, at: &str) -> Value {
+pub(crate) fn with_unknown(mut edited: Value, original: Option<&Original>, at: &str) -> Value {
     if let Some(original) = original
         && let (Some(reduced), Some(sent)) = (original.reduced.pointer(at), original.sent.pointer(at))
     {

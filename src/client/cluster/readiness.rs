@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use reqwest::header::DATE;
 
-use crate::client::{Client, ClientError, request::send::chain};
 use crate::model::{Timestamp, text::sanitize};
+use crate::{Client, ClientError, request::send::chain};
 
 /// The longest reason that is kept.
 const MAX_REASON: usize = 512;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use reqwest::Method;
 
-use crate::client::{
+use crate::{
     Client, ClientError,
     request::send::Outgoing,
     types::{Changed, SettingsRequest, SettingsView},

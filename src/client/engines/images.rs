@@ -3,13 +3,11 @@
 use reqwest::Method;
 
 use crate::{
-    client::{
-        Client, ClientError, Condition,
-        agents::updates::with_unknown,
-        request::send::Outgoing,
-        types::{Changed, ImagePolicyView, ProjectList, ProjectMove},
-    },
+    Client, ClientError, Condition,
+    agents::updates::with_unknown,
     model::{ImagePolicy, Name},
+    request::send::Outgoing,
+    types::{Changed, ImagePolicyView, ProjectList, ProjectMove},
 };
 
 const PATH: &str = "/api/v1/image-policy";

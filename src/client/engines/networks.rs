@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::Method;
 
-use crate::client::{
+use crate::{
     Client, ClientError, Page,
     request::send::Outgoing,
     resources::{at, step},

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::send::Repeat;
-use crate::client::{ClientError, Problem, setup::Limits};
+use crate::{ClientError, Problem, setup::Limits};
 
 /// The least time that is worth asking a manager again.
 const LEAST: Duration = Duration::from_millis(250);
@@ -22,7 +22,7 @@ struct EndpointStatus {
 }
 
 /// The attempts of one request.
-pub(in crate::client) struct Attempts {
+pub(crate) struct Attempts {
     limits: Limits,
     deadline: Instant,
     managers: Vec<EndpointStatus>,

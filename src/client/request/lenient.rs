@@ -20,14 +20,12 @@ use super::originals::{self, Original};
 use crate::model::unknown::stand_in;
 
 /// Decodes an answer.
-pub(in crate::client) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     decode_with_original(body).map(|(value, _)| value)
 }
 
 /// Decodes an answer. Also returns its JSON if `T` does not hold all of it.
-pub(in crate::client) fn decode_with_original<T: DeserializeOwned>(
-    body: &[u8],
-) -> Result<(T, Option<Original>), Error> {
+pub(crate) fn decode_with_original<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Original>), Error> {
     let (raw, hidden) = (serde_json::from_slice(body)?, Hidden::default());
     let value = T::deserialize(Lenient { raw, hidden: &hidden })?;
     // A message's payload may be too deep for a `Value`, or hold too large a number. The answer is good all the same.

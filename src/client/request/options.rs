@@ -20,7 +20,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    pub(in crate::client) fn on(self, request: Outgoing) -> Outgoing {
+    pub(crate) fn on(self, request: Outgoing) -> Outgoing {
         let star = HeaderValue::from_static("*");
         match self {
             Self::Any => request,
@@ -51,7 +51,7 @@ pub struct Page {
 }
 
 impl Page {
-    pub(in crate::client) fn on(&self, request: Outgoing) -> Outgoing {
+    pub(crate) fn on(&self, request: Outgoing) -> Outgoing {
         request
             .query("consistency", self.consistency.as_ref())
             .query("min_revision", self.min_revision)
@@ -73,7 +73,7 @@ pub struct AuditFilter {
 }
 
 impl AuditFilter {
-    pub(in crate::client) fn on(&self, request: Outgoing) -> Outgoing {
+    pub(crate) fn on(&self, request: Outgoing) -> Outgoing {
         // An email address or a JWT's subject is not a valid name, and has a parameter of its own.
         let is_name = |by: &String| by.parse::<crate::model::Name>().is_ok();
         let by = if self.token.iter().all(is_name) {
@@ -100,7 +100,7 @@ pub struct EventFilter {
 }
 
 impl EventFilter {
-    pub(in crate::client) fn on(&self, request: Outgoing) -> Outgoing {
+    pub(crate) fn on(&self, request: Outgoing) -> Outgoing {
         request
             .query("after", self.after)
             .query("kind", self.kind)

@@ -22,7 +22,7 @@ static KEPT: OnceLock<Mutex<Kept>> = OnceLock::new();
 
 /// An answer with fields or values that this program does not know.
 #[derive(Debug)]
-pub(in crate::client) struct Original {
+pub(crate) struct Original {
     /// The JSON without the fields and values that this client does not know.
     pub reduced: Value,
     /// The JSON as the manager sent it.

@@ -13,10 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{attempts::Attempts, lenient::decode};
-use crate::{
-    client::{Answer, Client, ClientError, Problem},
-    model::error_chain,
-};
+use crate::{Answer, Client, ClientError, Problem, model::error_chain};
 
 /// The largest problem that is read: one may show a config of 256 KiB, escaped at worst sixfold.
 const MAX_PROBLEM_BYTES: usize = 2 << 20;
@@ -44,7 +41,7 @@ const NAMESPACED_LISTS: [&str; 9] = [
 
 /// What may be done when it is not known whether a manager took a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Repeat {
+pub(crate) enum Repeat {
     /// It is repeated: it changes nothing, or has an idempotency key.
     Always,
     /// It is only repeated when nobody took it.
@@ -53,7 +50,7 @@ pub(in crate::client) enum Repeat {
 
 /// A request, ready to be sent more than once.
 #[derive(Debug, Clone)]
-pub(in crate::client) struct Outgoing {
+pub(crate) struct Outgoing {
     pub method: Method,
     pub path: String,
     pub query: Vec<(&'static str, String)>,
@@ -158,7 +155,7 @@ type InFlight<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
 impl Client {
     /// Sends a request to the managers in turn until one answers it.
-    pub(in crate::client) fn send<'a>(&'a self, request: &'a Outgoing) -> InFlight<'a, Response> {
+    pub(crate) fn send<'a>(&'a self, request: &'a Outgoing) -> InFlight<'a, Response> {
         Box::pin(async move { self.send_in_turn(&self.narrowed(request)).await })
     }
 
@@ -265,7 +262,7 @@ impl Client {
     }
 
     /// Sends a request and takes the whole answer.
-    pub(in crate::client) fn call(&self, request: Outgoing) -> InFlight<'_, Answer> {
+    pub(crate) fn call(&self, request: Outgoing) -> InFlight<'_, Answer> {
         Box::pin(self.send_and_read(request))
     }
 
@@ -305,10 +302,7 @@ impl Client {
     }
 
     /// Sends a request whose answer is JSON.
-    pub(in crate::client) async fn json<T: DeserializeOwned>(
-        &self,
-        request: Outgoing,
-    ) -> Result<T, ClientError> {
+    pub(crate) async fn json<T: DeserializeOwned>(&self, request: Outgoing) -> Result<T, ClientError> {
         let changes = request.changes();
         let answer = self.call(request).await?;
         decode(&answer.body).map_err(|error| invalid_response(&error, changes))
@@ -325,7 +319,7 @@ fn invalid_response(error: &dyn Error, is_change: bool) -> ClientError {
 }
 
 /// The problem in an error answer, read within bounds: whoever answers may be no manager at all.
-pub(in crate::client) async fn refused(mut response: Response) -> ClientError {
+pub(crate) async fn refused(mut response: Response) -> ClientError {
     let status = response.status();
     let mut body = Vec::new();
     let whole = timeout(PROBLEM_WITHIN, async {
@@ -345,7 +339,7 @@ pub(in crate::client) async fn refused(mut response: Response) -> ClientError {
 }
 
 /// The causes of an error, which say what really happened; its own words name the address only.
-pub(in crate::client) fn chain(error: &reqwest::Error) -> String {
+pub(crate) fn chain(error: &reqwest::Error) -> String {
     let causes = error.source().map_or_else(|| error.to_string(), error_chain);
     let no_http = || is_no_http(error).then_some(NO_HTTP);
     match tls_error(error).and_then(meaning).or_else(no_http) {

@@ -17,12 +17,10 @@ use tokio_tungstenite::{
 };
 
 use crate::{
-    client::{
-        Client, ClientError,
-        request::send::{Outgoing, chain, refused},
-        resources::at,
-    },
+    Client, ClientError,
     model::{ExecInput, ExecOutput, TerminalSize},
+    request::send::{Outgoing, chain, refused},
+    resources::at,
 };
 
 /// A manager pings every 15 s; after this silence the connection is given up.

@@ -5,7 +5,7 @@ use reqwest::{
     header::{self, HeaderValue},
 };
 
-use crate::client::{
+use crate::{
     Client, ClientError,
     request::send::{Outgoing, chain, refused},
     resources::at,

@@ -27,11 +27,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken};
 
 use crate::{
-    client::{
-        Client, ClientError,
-        setup::{endpoint, is_loopback},
-    },
-    dns,
+    Client, ClientError, dns,
+    setup::{endpoint, is_loopback},
 };
 
 /// The limit of concurrent connections. Further ones wait in the listener's queue.

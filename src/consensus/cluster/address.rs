@@ -13,18 +13,16 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
-    consensus::{
-        core::Core,
-        error::MembershipError,
-        handle::MembershipRequest,
-        replication::{
-            requests::{Join, StatusRequest},
-            runtime::blocking,
-        },
-        storage::durable::sync_dir,
-    },
+    core::Core,
+    error::MembershipError,
+    handle::MembershipRequest,
     model::{ManagerId, Member, PeerInfo},
     peers::ConnectionKind,
+    replication::{
+        requests::{Join, StatusRequest},
+        runtime::blocking,
+    },
+    storage::durable::sync_dir,
 };
 
 /// The pauses between attempts are a tenth of the time so far, within these limits.

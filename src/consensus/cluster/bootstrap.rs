@@ -13,14 +13,12 @@ use super::{
 };
 use crate::{
     command::{ClusterCommand, Command, Principal},
-    consensus::{
-        core::Core,
-        error::{MembershipError, ProposeError},
-        handle::Consensus,
-        replication::requests::{Join, Probe, ProbeResponse},
-    },
+    core::Core,
+    error::{MembershipError, ProposeError},
+    handle::Consensus,
     model::{ManagerId, Member, PeerInfo, ShutOut},
     peers::ConnectionKind,
+    replication::requests::{Join, Probe, ProbeResponse},
 };
 
 /// How often a manager without a cluster asks the others.
@@ -43,7 +41,7 @@ pub enum BootstrapMode {
 }
 
 /// Brings this manager into a cluster, and from then on watches whether it still belongs there.
-pub(in crate::consensus) async fn run(
+pub(crate) async fn run(
     core: Arc<Core>,
     first: BootstrapMode,
     info: PeerInfo,
@@ -254,7 +252,7 @@ fn is_committed_member(core: &Core) -> bool {
 
 /// Proposes the first commands of the cluster while this manager leads one that lacks them. The last one makes it a
 /// cluster: what has to hold from its beginning comes before.
-pub(in crate::consensus) async fn found(consensus: Consensus, bootstrap: Vec<ClusterCommand>) {
+pub(crate) async fn found(consensus: Consensus, bootstrap: Vec<ClusterCommand>) {
     if bootstrap.is_empty() {
         return;
     }

@@ -23,9 +23,10 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::{
-    consensus::{core::Core, replication::requests::ClockRequest},
+    core::Core,
     model::{ManagerId, Timestamp},
     peers::Members,
+    replication::requests::ClockRequest,
 };
 
 /// Between two comparisons.
@@ -38,7 +39,7 @@ const COMPARE_SOON: Duration = Duration::from_millis(250);
 const ANSWER: Duration = Duration::from_millis(250);
 
 /// Clocks this far apart are told of, in milliseconds.
-pub(in crate::consensus) const TOGETHER: u64 = 5_000;
+pub(crate) const TOGETHER: u64 = 5_000;
 
 /// A manager whose clock is this far from most others' does not lead while another one can, in milliseconds.
 const FAR_OFF: u64 = 60_000;
@@ -65,7 +66,7 @@ impl Clock {
         Self(Arc::new(move || wall.after(began.elapsed())))
     }
 
-    pub(in crate::consensus) fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         (self.0)()
     }
 }
@@ -90,7 +91,7 @@ impl ExtrapolatedTime {
 
 /// What is known of the managers' clocks.
 #[derive(Debug)]
-pub(in crate::consensus) struct Clocks {
+pub(crate) struct Clocks {
     own: Clock,
     seen: Mutex<ClockComparison>,
 }
@@ -201,7 +202,7 @@ fn is_far(ahead: i64) -> bool {
 
 impl Core {
     /// What this leader's next proposals are stamped with.
-    pub(in crate::consensus) async fn log_time(&self) -> Timestamp {
+    pub(crate) async fn log_time(&self) -> Timestamp {
         planted!(LogTimeGoesBack => return self.clocks.own(););
         if !self.clocks.is_known() {
             self.compare_clocks().await;
@@ -232,7 +233,7 @@ impl Core {
 }
 
 /// Compares the clocks again and again, and tells of each that is wrong once.
-pub(in crate::consensus) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(core: Arc<Core>) {
     let mut told = BTreeSet::new();
     loop {
         core.compare_clocks().await;

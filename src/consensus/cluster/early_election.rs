@@ -9,13 +9,13 @@ use std::{sync::Arc, time::Duration};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
-use crate::{consensus::core::Core, model::ManagerId};
+use crate::{core::Core, model::ManagerId};
 
 /// The other followers may have heard from the leader a moment later than this one.
 const MARGIN: Duration = Duration::from_millis(5);
 
 /// Runs until Raft stops. `lease` is how long followers reject candidates after they have heard from the leader.
-pub(in crate::consensus) async fn run(core: Arc<Core>, lease: Duration) {
+pub(crate) async fn run(core: Arc<Core>, lease: Duration) {
     // The followers take turns, so that they do not split the vote.
     let turn = lease / 6;
     loop {

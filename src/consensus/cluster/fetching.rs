@@ -2,13 +2,11 @@
 //! may still lack most of them. It must not count as one of those who hold them.
 
 use crate::{
-    consensus::{
-        core::{Core, ROUND},
-        error::MembershipError,
-        replication::requests::FetchStatusRequest,
-    },
+    core::{Core, ROUND},
+    error::MembershipError,
     model::ManagerId,
     peers::{ConnectionKind, RequestError},
+    replication::requests::FetchStatusRequest,
     state::State,
 };
 

@@ -11,13 +11,15 @@ use tracing::info;
 
 use crate::{
     command::{ClusterCommand, Command, Principal, Proposal},
-    consensus::{core::Core, error::MembershipError, handle::DEADLINE},
+    core::Core,
+    error::MembershipError,
+    handle::DEADLINE,
     model::{ManagerId, Member, Versions},
 };
 
 impl Core {
     /// Raises the cluster version; only on the leader.
-    pub(in crate::consensus) async fn finalize(&self) -> Result<(), MembershipError> {
+    pub(crate) async fn finalize(&self) -> Result<(), MembershipError> {
         // Nothing was changed yet: it may be asked again.
         let state = self.confirmed_state().await;
         let state = state.map_err(|why| MembershipError::NotTaken(why.to_string()))?;
@@ -59,7 +61,7 @@ impl Core {
     }
 
     /// Commits a command that belongs to a change.
-    pub(in crate::consensus) async fn write(&self, command: ClusterCommand) -> Result<(), MembershipError> {
+    pub(crate) async fn write(&self, command: ClusterCommand) -> Result<(), MembershipError> {
         let proposal = Proposal {
             at: self.log_time().await,
             by: Principal::Manager,
@@ -78,7 +80,7 @@ fn listed(managers: &[ManagerId]) -> String {
 }
 
 /// Why this program can't apply an entry; `None` when it can.
-pub(in crate::consensus) fn beyond(
+pub(crate) fn beyond(
     payload: &EntryPayload<Arc<Proposal>, Membership<ManagerId, Member>>,
 ) -> Option<io::Error> {
     match payload {
@@ -94,7 +96,7 @@ pub(in crate::consensus) fn beyond(
 ///
 /// # Errors
 /// One that [`is_newer`] knows.
-pub(in crate::consensus) fn check(version: u16) -> io::Result<()> {
+pub(crate) fn check(version: u16) -> io::Result<()> {
     let ours = Versions::of_managers();
     if version <= ours.highest() {
         return Ok(());
@@ -111,11 +113,11 @@ pub(in crate::consensus) fn check(version: u16) -> io::Result<()> {
 struct Newer(String);
 
 /// An error that says that only a newer program can go on.
-pub(in crate::consensus) fn newer(why: String) -> io::Error {
+pub(crate) fn newer(why: String) -> io::Error {
     io::Error::other(Newer(why))
 }
 
 /// Whether an error is such a one.
-pub(in crate::consensus) fn is_newer(error: &io::Error) -> bool {
+pub(crate) fn is_newer(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|why| why.is::<Newer>())
 }

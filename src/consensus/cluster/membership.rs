@@ -21,24 +21,22 @@ use tracing::info;
 use super::status::{HEALTHY, followers};
 use crate::{
     command::ClusterCommand,
-    consensus::{
-        core::{Core, ROUND, Route},
-        error::MembershipError,
-        handle::{DEADLINE, MembershipCall, MembershipRequest},
-        replication::requests::Change,
-        types::TypeConfig,
-    },
+    core::{Core, ROUND, Route},
+    error::MembershipError,
+    handle::{DEADLINE, MembershipCall, MembershipRequest},
     model::{ManagerId, Member},
     peers::{Members, MembershipStatus, RequestError},
+    replication::requests::Change,
     state::State,
     task::spawn_boxed,
+    types::TypeConfig,
 };
 
 /// A change of the membership needs two commits; a slow disk is given time for them.
 const CHANGE: Duration = Duration::from_secs(5);
 
 /// Serves changes until the handle is gone.
-pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<MembershipCall>) {
+pub(crate) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<MembershipCall>) {
     while let Some((request, answer)) = queue.recv().await {
         let core = core.clone();
         spawn_boxed(async move {
@@ -93,16 +91,13 @@ fn into_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Mem
 }
 
 /// How many of so many voters must agree.
-pub(in crate::consensus) const fn quorum(voters: usize) -> usize {
+pub(crate) const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
 impl Core {
     /// Carries a change out; only on the leader.
-    pub(in crate::consensus) async fn change(
-        &self,
-        request: MembershipRequest,
-    ) -> Result<(), MembershipError> {
+    pub(crate) async fn change(&self, request: MembershipRequest) -> Result<(), MembershipError> {
         // One at a time: what one has checked must still hold when it acts.
         let Ok(Ok(_turn)) = tokio::time::timeout(DEADLINE, self.changing.acquire()).await else {
             return Err(MembershipError::InProgress);
@@ -117,7 +112,7 @@ impl Core {
 
     /// Carries a change through in a task of its own: a change of the voters takes two steps, and the
     /// second must not be lost with whoever waits for it.
-    pub(in crate::consensus) async fn within<T: Send + 'static>(
+    pub(crate) async fn within<T: Send + 'static>(
         &self,
         change: impl Future<Output = RaftResult<T>> + Send + 'static,
     ) -> Result<(), MembershipError> {
@@ -175,7 +170,7 @@ impl Core {
 
     /// Voters and all members, as the latest membership in the log has them; between the two steps of a
     /// change, the voters that there will be after it.
-    pub(in crate::consensus) fn members(&self) -> (BTreeSet<ManagerId>, BTreeSet<ManagerId>) {
+    pub(crate) fn members(&self) -> (BTreeSet<ManagerId>, BTreeSet<ManagerId>) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();

@@ -13,13 +13,11 @@ use openraft::{
 
 use super::finalize;
 use crate::{
-    consensus::{
-        start::Stores,
-        storage::state_machine::{SnapshotFiles, apply_entry, decode_meta, read_state},
-        types::{LogId, SnapshotMeta, StoredMembership, Vote},
-    },
     model::{ManagerId, Member},
+    start::Stores,
     state::State,
+    storage::state_machine::{SnapshotFiles, apply_entry, decode_meta, read_state},
+    types::{LogId, SnapshotMeta, StoredMembership, Vote},
 };
 
 /// The state after the last entry in a manager's log. Entries that the manager does not know to be committed are included,

@@ -8,13 +8,13 @@ use tokio::sync::watch;
 
 use super::status::{Fatal, Halt};
 use crate::{
-    consensus::types::{LogId, Raft, TypeConfig, Vote},
     model::ManagerId,
+    types::{LogId, Raft, TypeConfig, Vote},
 };
 
 /// The parts of Raft's state that change only with an election or a membership change.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::consensus) struct Role {
+pub(crate) struct Role {
     vote: Vote,
     state: ServerState,
     leader: Option<ManagerId>,
@@ -39,7 +39,7 @@ impl Role {
 }
 
 /// Publishes each change of the role until Raft's core ends, which it may do while everything around it keeps running.
-pub(in crate::consensus) async fn run(raft: Raft, role: watch::Sender<Role>, fatal: Fatal) {
+pub(crate) async fn run(raft: Raft, role: watch::Sender<Role>, fatal: Fatal) {
     let mut metrics = raft.server_metrics();
     loop {
         let current = Role::from_metrics(&metrics.borrow_and_update());

@@ -8,13 +8,11 @@ use std::{
 use openraft::{Membership, storage::RaftLogStorage, vote::RaftLeaderId};
 
 use crate::{
-    consensus::{
-        start::Stores,
-        storage::state_machine::SnapshotFiles,
-        types::{LogId, SnapshotMeta, StoredMembership, Vote},
-    },
     model::{ManagerId, Member},
+    start::Stores,
     state::State,
+    storage::state_machine::SnapshotFiles,
+    types::{LogId, SnapshotMeta, StoredMembership, Vote},
 };
 
 impl Stores {

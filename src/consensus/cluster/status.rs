@@ -9,13 +9,11 @@ use std::{
 use openraft::{Instant, ServerState, alias::InstantOf, async_runtime::watch::WatchReceiver};
 
 use crate::{
-    consensus::{
-        core::{Core, Route},
-        handle::{Leadership, ManagerStatus, Status},
-        replication::requests::StatusRequest,
-        types::{Raft, TypeConfig},
-    },
+    core::{Core, Route},
+    handle::{Leadership, ManagerStatus, Status},
     model::{ManagerId, Revision, Versions},
+    replication::requests::StatusRequest,
+    types::{Raft, TypeConfig},
 };
 
 /// A manager that has acknowledged nothing to the leader for this long is not healthy.
@@ -46,7 +44,7 @@ pub type Fatal = Arc<dyn Fn(Halt) + Send + Sync>;
 
 /// What the leader knows of another manager.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::consensus) struct Follower {
+pub(crate) struct Follower {
     pub healthy: bool,
     /// When the last message that it acknowledged was sent.
     pub heard: Option<InstantOf<TypeConfig>>,
@@ -54,7 +52,7 @@ pub(in crate::consensus) struct Follower {
 }
 
 /// What the leader knows of the others; empty elsewhere.
-pub(in crate::consensus) fn followers(raft: &Raft) -> BTreeMap<ManagerId, Follower> {
+pub(crate) fn followers(raft: &Raft) -> BTreeMap<ManagerId, Follower> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let heard = metrics.heartbeat.iter().flatten();
@@ -94,7 +92,7 @@ fn condition(
 }
 
 /// What this manager knows by itself.
-pub(in crate::consensus) fn look(core: &Core) -> Status {
+pub(crate) fn look(core: &Core) -> Status {
     let followers = followers(&core.raft);
     let applied = core.shared.revision.load(Ordering::Acquire);
     let metrics = core.raft.metrics();
@@ -136,7 +134,7 @@ pub(in crate::consensus) fn look(core: &Core) -> Status {
 }
 
 /// Keeps the status of the handle current.
-pub(in crate::consensus) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(core: Arc<Core>) {
     let mut changes = core.watch_role();
     loop {
         let plain = look(&core);
@@ -197,7 +195,7 @@ async fn with_leaders_view(core: &Core, mut status: Status) -> Status {
 }
 
 /// Announces leadership once everything committed before it is applied here, and its end at once.
-pub(in crate::consensus) async fn run_leadership(core: Arc<Core>) {
+pub(crate) async fn run_leadership(core: Arc<Core>) {
     let mut changes = core.watch_role();
     loop {
         let term = {
@@ -234,7 +232,7 @@ fn still_leads(core: &Core, term: u64) -> bool {
 /// Whether a quorum confirms this leader. Waits until it has applied what is committed now, or until its role changes.
 ///
 /// The wait has no timeout: under load, each new attempt would wait for a later index, and never catch up.
-pub(in crate::consensus) async fn confirm(core: &Core) -> bool {
+pub(crate) async fn confirm(core: &Core) -> bool {
     let mut role = core.watch_role();
     if !matches!(core.route(), Route::Here) {
         return false;

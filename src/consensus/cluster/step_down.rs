@@ -6,7 +6,7 @@
 //! - **its disk has fallen behind.** The others commit without it, and what it has not written yet stays in its memory.
 //!   Above a bound it takes no more proposals, which wait at their managers for the next leader;
 //! - **its clock is far off** most managers' clocks;
-//! - **it has no [room](crate::consensus::storage::pressure) for more.**
+//! - **it has no [room](crate::storage::pressure) for more.**
 //!
 //! It goes on unless there is a manager with which less is wrong. So no two hand over to each other again and again.
 
@@ -18,12 +18,10 @@ use tracing::{debug, warn};
 
 use super::status::followers;
 use crate::{
-    consensus::{
-        core::{Core, Route},
-        error::MembershipError,
-        storage::pressure::ResourcePressure,
-    },
+    core::{Core, Route},
+    error::MembershipError,
     model::ManagerId,
+    storage::pressure::ResourcePressure,
 };
 
 /// How often a leader looks at itself.
@@ -66,7 +64,7 @@ impl Faults {
 }
 
 /// Looks after itself until raft ends.
-pub(in crate::consensus) async fn run(core: Arc<Core>) {
+pub(crate) async fn run(core: Arc<Core>) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut committed = None;

@@ -7,10 +7,8 @@ use tracing::{info, warn};
 
 use super::{membership::quorum, status::followers};
 use crate::{
-    consensus::{
-        core::{Core, Route},
-        error::MembershipError,
-    },
+    core::{Core, Route},
+    error::MembershipError,
     model::ManagerId,
     peers::{Members, MembershipStatus},
 };
@@ -23,7 +21,7 @@ const TEND_EVERY: Duration = Duration::from_millis(500);
 
 /// While this manager leads: finishes changes of the membership that an earlier leader left half-way, and
 /// makes voters of learners that have caught up.
-pub(in crate::consensus) async fn tend(core: Arc<Core>) {
+pub(crate) async fn tend(core: Arc<Core>) {
     let mut every = tokio::time::interval(TEND_EVERY);
     loop {
         every.tick().await;

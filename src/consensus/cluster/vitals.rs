@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use super::status::HEALTHY;
-use crate::consensus::{handle::Consensus, storage::pressure::Level};
+use crate::{handle::Consensus, storage::pressure::Level};
 
 /// How this manager is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Vitals {
 
 /// What the tasks behind the handle have noted for it.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct Noted(Mutex<Notes>);
+pub(crate) struct Noted(Mutex<Notes>);
 
 #[derive(Debug, Default)]
 struct Notes {

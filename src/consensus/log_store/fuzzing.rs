@@ -4,7 +4,7 @@ use super::{
     Change, LogDisk, LogStore, TailLimits,
     row::{self, Head},
 };
-use crate::consensus::{TypeConfig, fuzzing};
+use crate::{TypeConfig, fuzzing};
 use futures::FutureExt;
 use openraft::{
     Entry, EntryPayload, RaftTypeConfig,

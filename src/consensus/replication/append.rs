@@ -16,13 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::terms::check_log;
 use crate::{
-    consensus::{
-        cluster::{finalize, status::Halt},
-        core::Core,
-        types::{LogId, TypeConfig},
-    },
+    cluster::{finalize, status::Halt},
+    core::Core,
     model::{ManagerId, Member},
     peers::{BoxedStream, Channel, ConnectionKind, Peers, io_error},
+    types::{LogId, TypeConfig},
 };
 
 /// A peer that takes nothing for this long is gone.
@@ -46,7 +44,7 @@ type Results = BoxStream<'static, io::Result<Answer>>;
 
 /// Where a lane's streams get their connections from.
 #[derive(Clone)]
-pub(in crate::consensus) struct AppendLane {
+pub(crate) struct AppendLane {
     peers: Peers,
     target: ManagerId,
     member: Member,
@@ -193,15 +191,13 @@ impl Pipeline {
 }
 
 /// The places in the log that a request names.
-pub(in crate::consensus) fn places(
-    request: &AppendEntriesRequest<TypeConfig>,
-) -> impl Iterator<Item = Option<&LogId>> {
+pub(crate) fn places(request: &AppendEntriesRequest<TypeConfig>) -> impl Iterator<Item = Option<&LogId>> {
     let entries = request.entries.iter().map(|entry| Some(&entry.log_id));
     entries.chain([request.prev_log_id.as_ref(), request.leader_commit.as_ref()])
 }
 
 /// The other side: feeds entries to raft, in order, and sends its answers back, in order.
-pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
+pub(crate) async fn serve(core: Arc<Core>, stream: BoxedStream) {
     let Channel { reader, mut writer } = stream.into();
     let hears = core.clone();
     let input = stream::unfold(reader, move |mut reader| {

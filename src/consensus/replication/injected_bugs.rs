@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use super::proposer::ForwardResult;
 use crate::{
     command::Proposal,
-    consensus::core::{Core, Route},
+    core::{Core, Route},
     state::State,
 };
 
@@ -16,7 +16,7 @@ use crate::{
 static AHEAD: Mutex<Option<(u64, State)>> = Mutex::const_new(None);
 
 /// Proposals whose retries nobody recognizes.
-pub(in crate::consensus) fn without_keys(mut proposals: Vec<Proposal>) -> Vec<Proposal> {
+pub(crate) fn without_keys(mut proposals: Vec<Proposal>) -> Vec<Proposal> {
     proposals.iter_mut().for_each(|proposal| proposal.key = None);
     proposals
 }

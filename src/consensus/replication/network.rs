@@ -29,12 +29,10 @@ use super::{
     terms::Terms,
 };
 use crate::{
-    consensus::{
-        snapshot_store::SnapshotFile,
-        types::{Snapshot, TypeConfig, Vote},
-    },
     model::{ManagerId, Member},
     peers::{Link, PeerRequest, Peers, RequestError},
+    snapshot_store::SnapshotFile,
+    types::{Snapshot, TypeConfig, Vote},
 };
 
 /// Votes wait for a durable write on the other side; heartbeats' limit is shorter than that.
@@ -51,7 +49,7 @@ const BACKOFF: [Duration; 4] = [
 
 /// Makes the lanes to each target.
 #[derive(Debug, Clone)]
-pub(in crate::consensus) struct Network {
+pub(crate) struct Network {
     pub peers: Peers,
     pub terms: Arc<Terms>,
 }
@@ -90,7 +88,7 @@ impl Network {
 
 /// The way to one manager.
 #[derive(Debug)]
-pub(in crate::consensus) struct Peer {
+pub(crate) struct Peer {
     peers: Peers,
     terms: Arc<Terms>,
     target: ManagerId,

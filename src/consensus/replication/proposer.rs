@@ -24,11 +24,9 @@ use tokio::{
 use super::requests::{ForwardError, Propose};
 use crate::{
     command::{Command, HubCommand, IdempotencyKey, Proposal, Reply},
-    consensus::{
-        core::{Core, LeaderLinks, Route},
-        error::ProposeError,
-        handle::{DEADLINE, Pending},
-    },
+    core::{Core, LeaderLinks, Route},
+    error::ProposeError,
+    handle::{DEADLINE, Pending},
     peers::RequestError,
     task::spawn_boxed,
 };
@@ -52,7 +50,7 @@ const AGAIN: Duration = Duration::from_millis(20);
 const UNTIL_WRITTEN: Duration = Duration::from_millis(250);
 
 /// Drains what waits and carries it on, until the handle is gone.
-pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::UnboundedReceiver<Pending>) {
+pub(crate) async fn run(core: Arc<Core>, mut queue: mpsc::UnboundedReceiver<Pending>) {
     let places = Arc::new(Semaphore::new(UNDER_WAY));
     let mut waiting = Vec::with_capacity(BATCH);
     loop {
@@ -140,7 +138,7 @@ async fn carry(core: &Core, mut batch: Vec<Pending>) {
 }
 
 /// The result of one attempt to pass a proposal to the leader.
-pub(in crate::consensus) enum ForwardResult {
+pub(crate) enum ForwardResult {
     Answered(Reply),
     NotTaken,
     /// Like `NotTaken`, but because the leader's disk has fallen behind. Another manager may become the leader soon.
@@ -379,7 +377,7 @@ async fn ask_leader(
 }
 
 /// The leader's side of a forwarded batch: one offer, and no passing on, so that no frame circles.
-pub(in crate::consensus) async fn take_forwarded(
+pub(crate) async fn take_forwarded(
     core: &Core,
     proposals: Vec<Proposal>,
 ) -> Vec<Result<Reply, ForwardError>> {

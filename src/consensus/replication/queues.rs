@@ -9,23 +9,19 @@ use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::{
-    consensus::{
-        cluster::vitals::Noted,
-        handle::{
-            CLIENT_BYTES, MembershipCall, PROPOSAL_BYTES, Pending, READ_QUEUE, ReadWaiter, Shared, Status,
-        },
-        metrics::ConsensusMetrics,
-        storage::{replay_cost::ReplayCost, tables::TableWatches},
-    },
+    cluster::vitals::Noted,
+    handle::{CLIENT_BYTES, MembershipCall, PROPOSAL_BYTES, Pending, READ_QUEUE, ReadWaiter, Shared, Status},
+    metrics::ConsensusMetrics,
     model::ManagerId,
     state::State,
+    storage::{replay_cost::ReplayCost, tables::TableWatches},
 };
 
 /// Changes of the managers, and confirmations, that wait at most.
 const FEW: usize = 64;
 
 /// The other ends of the handle's queues.
-pub(in crate::consensus) struct Queues {
+pub(crate) struct Queues {
     pub proposals: mpsc::UnboundedReceiver<Pending>,
     pub reads: mpsc::Receiver<ReadWaiter>,
     pub membership: mpsc::Receiver<MembershipCall>,

@@ -21,14 +21,12 @@ use tokio::{sync::mpsc, time::Instant};
 
 use super::requests::ReadIndex;
 use crate::{
-    consensus::{
-        core::{Core, ROUND, Route},
-        error::ReadError,
-        handle::{DEADLINE, ReadWaiter},
-        types::{TypeConfig, Vote},
-    },
+    core::{Core, ROUND, Route},
+    error::ReadError,
+    handle::{DEADLINE, ReadWaiter},
     model::{ManagerId, Revision},
     task::spawn_boxed,
+    types::{TypeConfig, Vote},
 };
 
 /// What the way to the leader and back may add to a round.
@@ -38,7 +36,7 @@ const MARGIN: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Serves waiting reads until the handle is gone.
-pub(in crate::consensus) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
+pub(crate) async fn run(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
     let mut waiting: Vec<ReadWaiter> = Vec::new();
     loop {
         if waiting.is_empty() && queue.recv_many(&mut waiting, usize::MAX).await == 0 {
@@ -83,7 +81,7 @@ async fn round(core: &Core) -> Option<Revision> {
 /// On manager `me`, in its raft core: the index for reads that wait at `from`, whose vote was `vote` after
 /// they arrived. `None` when that does not prove that `me` leads: not elected by this vote, nothing of
 /// its own term committed yet (what was committed before it is not known then), or too few to be a quorum.
-pub(in crate::consensus) fn confirmed(
+pub(crate) fn confirmed(
     state: &RaftState<TypeConfig>,
     me: ManagerId,
     from: ManagerId,
@@ -109,7 +107,7 @@ pub(in crate::consensus) fn confirmed(
 
 /// Confirms that this manager leads, each time by a round of its own. The shared round would not do: it goes
 /// on at another leader. Nobody asks again at once where this fails, so a busy quorum gets all the time that a write has.
-pub(in crate::consensus) async fn run_confirmations(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
+pub(crate) async fn run_confirmations(core: Arc<Core>, mut queue: mpsc::Receiver<ReadWaiter>) {
     while let Some(answer) = queue.recv().await {
         let core = core.clone();
         spawn_boxed(async move {

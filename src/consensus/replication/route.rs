@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::{
-    consensus::core::Core,
+    core::Core,
     model::{ManagerId, Member},
     peers::{ConnectionKind, Link},
 };
@@ -13,7 +13,7 @@ use crate::{
 /// Proposals have a connection of their own: an answer that is late on the other one, where it may be
 /// given up soon, must not cost them theirs.
 #[derive(Debug, Clone)]
-pub(in crate::consensus) struct LeaderLinks {
+pub(crate) struct LeaderLinks {
     pub leader: ManagerId,
     member: Member,
     pub proposals: Arc<Link>,
@@ -21,7 +21,7 @@ pub(in crate::consensus) struct LeaderLinks {
 }
 
 /// Where a request for the leader goes.
-pub(in crate::consensus) enum Route {
+pub(crate) enum Route {
     Here,
     There(LeaderLinks),
     Nowhere,

@@ -16,16 +16,14 @@ use super::{
     terms::check_log,
 };
 use crate::{
-    consensus::{
-        core::Core,
-        types::{LogId, TypeConfig, Vote},
-    },
+    core::Core,
     peers::ConnectionKind,
+    types::{LogId, TypeConfig, Vote},
 };
 
 /// A request for a vote or a pre-vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) struct VoteFrame {
+pub(crate) struct VoteFrame {
     vote: Vote,
     last_log_id: Option<LogId>,
     /// Whether the leader of the previous term asked the candidate to take over.
@@ -64,7 +62,7 @@ impl VoteFrame {
 
 /// A follower's response to a heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) enum HeartbeatResponse {
+pub(crate) enum HeartbeatResponse {
     Success,
     /// Never sent. It keeps the numbers of the later variants.
     Reserved,
@@ -83,7 +81,7 @@ impl From<AppendResult<TypeConfig>> for HeartbeatResponse {
 }
 
 /// Registers the handlers of the control connection.
-pub(in crate::consensus) fn register(core: &Arc<Core>) {
+pub(crate) fn register(core: &Arc<Core>) {
     let peers = &core.peers;
     peers.answer(
         ConnectionKind::CONTROL,

@@ -5,7 +5,7 @@
 //! seed, and what blocks is done in place, because a thread ends when it likes.
 
 pub use self::chosen::Runtime;
-pub(in crate::consensus) use self::chosen::blocking;
+pub(crate) use self::chosen::blocking;
 
 #[cfg(not(feature = "simulation"))]
 mod chosen {

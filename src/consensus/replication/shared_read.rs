@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-use crate::consensus::{Consensus, DEADLINE, ReadError};
+use crate::{Consensus, DEADLINE, ReadError};
 
 /// The least time between two confirming reads.
 const CONFIRM_EVERY: Duration = Duration::from_millis(100);

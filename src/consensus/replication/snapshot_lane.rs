@@ -12,13 +12,11 @@ use tokio::{io::WriteHalf, time::timeout};
 
 use super::{runtime::blocking, terms::check_log};
 use crate::{
-    consensus::{
-        core::Core,
-        snapshot_store::{Incoming, SnapshotError},
-        types::{Snapshot, SnapshotMeta, TypeConfig, Vote},
-    },
+    core::Core,
     model::{ManagerId, Member},
     peers::{BoxedStream, Channel, ConnectionKind, Peers, RequestError},
+    snapshot_store::{Incoming, SnapshotError},
+    types::{Snapshot, SnapshotMeta, TypeConfig, Vote},
     wire::FramedWriter,
 };
 
@@ -37,7 +35,7 @@ const ALIVE: Duration = Duration::from_secs(1);
 
 /// One message of a snapshot transfer. Each is acknowledged before the next is sent.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) enum SnapshotChunk {
+pub(crate) enum SnapshotChunk {
     /// The header.
     Begin {
         /// The vote of the sending leader.
@@ -53,7 +51,7 @@ pub(in crate::consensus) enum SnapshotChunk {
 
 /// The response to a [`SnapshotChunk`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::consensus) enum ChunkAck {
+pub(crate) enum ChunkAck {
     /// The receiver is ready for the next chunk.
     More,
     /// The snapshot is installed.
@@ -68,7 +66,7 @@ pub(in crate::consensus) enum ChunkAck {
 ///
 /// # Errors
 /// [`RequestError`].
-pub(in crate::consensus) async fn send(
+pub(crate) async fn send(
     peers: &Peers,
     target: ManagerId,
     member: &Member,
@@ -134,7 +132,7 @@ struct IncomingSnapshot {
 }
 
 /// Takes snapshots in.
-pub(in crate::consensus) async fn serve(core: Arc<Core>, stream: BoxedStream) {
+pub(crate) async fn serve(core: Arc<Core>, stream: BoxedStream) {
     let Channel {
         mut reader,
         mut writer,

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::consensus::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 /// How far a term may be beyond the greatest one seen here. A manager that was away for as many elections is refused,
 /// which at three elections a second without a pause takes four days. And whoever sends one such leap after the other,
@@ -18,7 +18,7 @@ const FIRST: u64 = u64::MAX / 2;
 
 /// The greatest term that was seen here; zero before the first.
 #[derive(Debug)]
-pub(in crate::consensus) struct Terms(AtomicU64);
+pub(crate) struct Terms(AtomicU64);
 
 impl Terms {
     /// Begins with the vote that is stored.

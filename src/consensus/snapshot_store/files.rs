@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::consensus::storage::durable::{create_dir, opened, sync_dir};
+use crate::storage::durable::{create_dir, opened, sync_dir};
 
 /// One flat directory. Names are safe from a power cut after [`sync`](Self::sync), contents after
 /// [`SnapshotData::sync`].

@@ -26,7 +26,7 @@ const BUFFER: usize = 1 << 18;
 pub(super) struct OtherFormat(u32);
 
 /// Writes a whole snapshot.
-pub(in crate::consensus) fn write(
+pub(crate) fn write(
     out: impl Write,
     index: u64,
     meta: &[u8],
@@ -84,7 +84,7 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// Reads all of a file and checks it.
-    pub(in crate::consensus) fn check(file: Arc<dyn SnapshotData>) -> io::Result<Self> {
+    pub(crate) fn check(file: Arc<dyn SnapshotData>) -> io::Result<Self> {
         let bytes = file.size()?;
         if bytes < (HEAD + TRAILER) as u64 {
             return Err(invalid("the file is truncated"));

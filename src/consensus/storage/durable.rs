@@ -12,7 +12,7 @@ const TOO_MANY_OPEN: Duration = Duration::from_millis(50);
 
 /// Opens what storage needs, and tries again for as long as this process, or the machine, has too many files open: that
 /// passes, and says nothing about what is stored. Blocks.
-pub(in crate::consensus) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut told = false;
     loop {
         let error = match open() {
@@ -32,7 +32,7 @@ fn is_too_many_open(error: &io::Error) -> bool {
 }
 
 /// Creates `dir` and what is missing above it.
-pub(in crate::consensus) fn create_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
@@ -47,7 +47,7 @@ pub(in crate::consensus) fn create_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Makes all names in `dir` durable.
-pub(in crate::consensus) fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     opened(|| File::open(dir))?.sync_all()
 }
 

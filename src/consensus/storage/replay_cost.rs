@@ -11,14 +11,14 @@ use std::{
 use tokio::time::Instant;
 
 /// A replay of this length justifies a snapshot.
-pub(in crate::consensus) const MAX_REPLAY: Duration = Duration::from_secs(3);
+pub(crate) const MAX_REPLAY: Duration = Duration::from_secs(3);
 
 /// The pause after a snapshot, as a multiple of its duration. It limits these snapshots to a tenth of the time.
 const PAUSE_FACTOR: u32 = 9;
 
 /// The time spent applying the entries that no snapshot covers.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct ReplayCost(Mutex<Times>);
+pub(crate) struct ReplayCost(Mutex<Times>);
 
 #[derive(Debug, Default)]
 struct Times {
@@ -38,7 +38,7 @@ pub(super) struct SnapshotStart {
 
 impl ReplayCost {
     /// Adds the time that some entries took to apply.
-    pub(in crate::consensus) fn add(&self, took: Duration) {
+    pub(crate) fn add(&self, took: Duration) {
         self.lock().applied += took;
     }
 

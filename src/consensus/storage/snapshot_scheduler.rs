@@ -14,11 +14,9 @@ use std::{
 use tokio::time::Instant;
 
 use crate::{
-    consensus::{
-        core::{Core, Route},
-        replication::requests::SnapshotPermitRequest,
-    },
+    core::{Core, Route},
     model::ManagerId,
+    replication::requests::SnapshotPermitRequest,
 };
 
 /// Who has not asked for so long has lost its turn.
@@ -32,7 +30,7 @@ const ANSWER: Duration = Duration::from_millis(250);
 
 /// The leader's record of which manager may write a snapshot.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct SnapshotScheduler(Mutex<PermitTable>);
+pub(crate) struct SnapshotScheduler(Mutex<PermitTable>);
 
 #[derive(Debug, Default)]
 struct PermitTable {
@@ -70,7 +68,7 @@ impl SnapshotScheduler {
 
 /// A manager's handle for acquiring and releasing the permit.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct SnapshotPermit {
+pub(crate) struct SnapshotPermit {
     asked: bool,
 }
 

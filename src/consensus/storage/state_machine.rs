@@ -24,20 +24,18 @@ use tokio::{
 
 use super::replay_cost::SnapshotStart;
 use crate::{
-    command::{Command, Outcome, Reply},
-    consensus::{
-        cluster::{
-            finalize::{self, is_newer, newer},
-            status::{Fatal, Halt},
-        },
-        handle::Shared,
-        log_store::LogStore,
-        replication::runtime::blocking,
-        snapshot_store::{SnapshotFile, SnapshotStore},
-        types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    cluster::{
+        finalize::{self, is_newer, newer},
+        status::{Fatal, Halt},
     },
+    command::{Command, Outcome, Reply},
+    handle::Shared,
+    log_store::LogStore,
     model::{Revision, Tables, error_chain},
+    replication::runtime::blocking,
+    snapshot_store::{SnapshotFile, SnapshotStore},
     state::{SnapshotError, State},
+    types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
 /// The most entries that are applied under one lock, so that the first responses of a large batch do not wait for the last.
@@ -47,7 +45,7 @@ const CHUNK: usize = 64;
 const SLICE: Duration = Duration::from_millis(5);
 
 /// The state as raft sees it.
-pub(in crate::consensus) struct StateMachine {
+pub(crate) struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     shared: Arc<Shared>,
@@ -59,18 +57,14 @@ pub(in crate::consensus) struct StateMachine {
 
 /// Where snapshots are kept, once the log goes with them.
 #[derive(Debug, Clone)]
-pub(in crate::consensus) struct SnapshotFiles {
+pub(crate) struct SnapshotFiles {
     pub snapshots: Arc<SnapshotStore>,
     pub log: LogStore<TypeConfig>,
 }
 
 impl SnapshotFiles {
     /// Writes a snapshot of a state, and keeps it.
-    pub(in crate::consensus) async fn write(
-        &self,
-        meta: &SnapshotMeta,
-        state: State,
-    ) -> io::Result<SnapshotFile> {
+    pub(crate) async fn write(&self, meta: &SnapshotMeta, state: State) -> io::Result<SnapshotFile> {
         let snapshots = self.snapshots.clone();
         let head = postcard::to_stdvec(meta).map_err(io::Error::other)?;
         let write = move || snapshots.write(state.revision(), &head, |out| state.write_to(out));
@@ -225,11 +219,7 @@ fn may_be_slow(entry: &Entry) -> bool {
 }
 
 /// Applies one entry. That of a change of the managers replaces `membership`.
-pub(in crate::consensus) fn apply_entry(
-    state: &mut State,
-    membership: &mut StoredMembership,
-    entry: Entry,
-) -> Reply {
+pub(crate) fn apply_entry(state: &mut State, membership: &mut StoredMembership, entry: Entry) -> Reply {
     let (revision, term) = (entry.log_id.index, entry.log_id.committed_leader_id().term);
     match entry.payload {
         EntryPayload::Normal(proposal) => return state.apply(revision, term, &proposal),
@@ -245,7 +235,7 @@ pub(in crate::consensus) fn apply_entry(
 }
 
 /// Reads and decodes all of a snapshot; blocks.
-pub(in crate::consensus) fn read_state(file: &SnapshotFile) -> io::Result<State> {
+pub(crate) fn read_state(file: &SnapshotFile) -> io::Result<State> {
     let unusable = |error: SnapshotError| {
         let why = format!("cannot use a snapshot: {}", error_chain(&error));
         match error {
@@ -258,7 +248,7 @@ pub(in crate::consensus) fn read_state(file: &SnapshotFile) -> io::Result<State>
     State::read_from(file.reader()?).map_err(unusable)
 }
 
-pub(in crate::consensus) fn decode_meta(file: &SnapshotFile) -> io::Result<SnapshotMeta> {
+pub(crate) fn decode_meta(file: &SnapshotFile) -> io::Result<SnapshotMeta> {
     postcard::from_bytes(file.meta()).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -343,7 +333,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 /// Writes one version of the state to a file, beside apply.
 #[derive(Debug)]
-pub(in crate::consensus) struct Builder {
+pub(crate) struct Builder {
     start: SnapshotStart,
     state: State,
     meta: SnapshotMeta,
@@ -377,8 +367,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        Stores,
         command::{AgentCommand, Principal, Proposal},
-        consensus::{Stores, types::Vote},
+        types::Vote,
     };
 
     async fn open(dir: &tempfile::TempDir) -> (StateMachine, Arc<Shared>) {

@@ -18,10 +18,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::snapshot_scheduler::SnapshotPermit;
-use crate::{
-    consensus::{cluster::status::followers, core::Core},
-    model::Revision,
-};
+use crate::{cluster::status::followers, core::Core, model::Revision};
 
 /// The log may hold so many bytes, or as many as the last snapshot: writing snapshots must not become most
 /// of the work.
@@ -158,7 +155,7 @@ fn look(core: &Core, every: u64, growth: &mut Growth) -> LogStatus {
 }
 
 /// Looks after the log until raft ends.
-pub(in crate::consensus) async fn run(core: Arc<Core>, every: u64) {
+pub(crate) async fn run(core: Arc<Core>, every: u64) {
     // Not at once: whether the disk takes a snapshot is found out first.
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

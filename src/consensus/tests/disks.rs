@@ -1,7 +1,7 @@
 //! What must hold while a disk is slow, or after it has lost something.
 
 use super::*;
-use crate::consensus::log_store::{LogStore, TailLimits};
+use crate::log_store::{LogStore, TailLimits};
 
 /// So many bytes may wait for these disks.
 const WAITING: usize = 1 << 20;

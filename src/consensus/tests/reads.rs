@@ -1,7 +1,7 @@
 //! What a follower's question proves to the leader.
 
 use super::*;
-use crate::{consensus::replication::reads::confirmed, model::Revision};
+use crate::{model::Revision, replication::reads::confirmed};
 
 /// What `at` makes of a question by `from`, whose vote is `vote`.
 async fn asked(at: &Manager, from: ManagerId, vote: types::Vote) -> Option<Revision> {

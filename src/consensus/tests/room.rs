@@ -3,8 +3,9 @@
 use super::*;
 use crate::{
     command::Principal,
-    consensus::{replication::snapshot_lane, storage::pressure::ResourcePressure},
     peers::{Members, RequestError},
+    replication::snapshot_lane,
+    storage::pressure::ResourcePressure,
 };
 
 /// So many megabytes are left of a gigabyte.

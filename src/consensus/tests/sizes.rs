@@ -5,8 +5,8 @@ use futures::future::join_all;
 use super::*;
 use crate::{
     command::{AgentCommand, Principal},
-    consensus::storage::replay_cost::MAX_REPLAY,
     model::{AgentId, AgentSpec, ContainerId},
+    storage::replay_cost::MAX_REPLAY,
 };
 
 /// Entries of a quarter of a megabyte each filled memory and disk until 200,000 of them were there.

@@ -4,8 +4,8 @@ use std::{pin::pin, sync::mpsc::channel, thread};
 
 use super::*;
 use crate::{
+    cluster::status::confirm,
     command::{AgentCommand, Principal},
-    consensus::cluster::status::confirm,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

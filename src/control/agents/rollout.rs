@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::{
+    StateHandle,
     command::{AgentCommand, Command, ControllerKind},
-    control::{StateHandle, log_clock::LogClock},
+    log_clock::LogClock,
     model::{ObjectKind, Tables},
     task::run_blocking,
 };
@@ -17,7 +18,7 @@ const BATCH: usize = 200;
 /// Between two looks.
 const PERIOD: Duration = Duration::from_millis(100);
 
-pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
+pub(crate) async fn run<R: StateHandle>(replica: R) {
     let mut applied = replica.watch(Tables::of(&[ObjectKind::Agent]));
     let mut clock = LogClock::new();
     loop {

@@ -10,8 +10,9 @@ use metrics::histogram;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    StateHandle,
     command::{ControllerKind, Outcome},
-    control::{StateHandle, log_clock::LogClock},
+    log_clock::LogClock,
     model::{ObjectKind, Tables, Timestamp},
     plan::{Plan, Planner, Waiting},
     state::State,
@@ -40,7 +41,7 @@ const TOGETHER: usize = 32;
 /// What a plan depends on. A placement that ends makes another agent of its own.
 const PLACING: Tables = Tables::of(&[ObjectKind::Container, ObjectKind::Agent]);
 
-pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
+pub(crate) async fn run<R: StateHandle>(replica: R) {
     let mut applied = replica.watch(PLACING);
     let mut planner = Planner::default();
     let mut reviewed = Instant::now();

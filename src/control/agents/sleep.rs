@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    StateHandle,
     command::{AgentCommand, Command, ControllerKind, SleepCommand},
-    control::{StateHandle, log_clock::LogClock},
+    log_clock::LogClock,
     model::{Agent, AgentId, ObjectKind, Tables},
     state::State,
 };
@@ -41,7 +42,7 @@ impl Lull {
     }
 }
 
-pub(in crate::control) async fn run<R: StateHandle>(replica: R) {
+pub(crate) async fn run<R: StateHandle>(replica: R) {
     let mut changes = replica.watch(Tables::of(&[ObjectKind::Agent]));
     let (mut clock, mut lulls) = (LogClock::new(), BTreeMap::<AgentId, Lull>::new());
     loop {

@@ -28,8 +28,8 @@ use super::{
     adopt_sightings::Sightings,
 };
 use crate::{
+    StateHandle,
     command::{Command, ContainerCommand, ControllerKind, Rejection},
-    control::StateHandle,
     engine::{
         Endpoint, EngineAccess,
         adopt::{self, AdoptionRequest, Standing},
@@ -97,7 +97,7 @@ impl fmt::Debug for Adopter {
     }
 }
 
-pub(in crate::control) async fn run<R: StateHandle>(
+pub(crate) async fn run<R: StateHandle>(
     replica: R,
     access: EngineAccess,
     adopter: Arc<Adopter>,

@@ -29,16 +29,16 @@ const SETTLED: Duration = Duration::from_secs(60);
 
 /// The adoption attempts for one container, and their backoff.
 #[derive(Debug)]
-pub(in crate::control) struct AttemptHistory {
+pub(crate) struct AttemptHistory {
     engine: EngineId,
     under_way: bool,
     backoff: Backoff,
-    pub(in crate::control) not_before: Instant,
+    pub(crate) not_before: Instant,
 }
 
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::control) enum AttemptEnd {
+pub(crate) enum AttemptEnd {
     /// There was nothing to do.
     Idle,
     /// A runner is in it, and has to join.
@@ -56,14 +56,14 @@ struct Due {
 
 /// The attempts that are under way, and what came of the others.
 #[derive(Debug, Default)]
-pub(in crate::control) struct AdoptionQueue {
-    pub(in crate::control) tried: BTreeMap<ContainerId, AttemptHistory>,
-    pub(in crate::control) work: JoinSet<(ContainerId, AttemptEnd)>,
+pub(crate) struct AdoptionQueue {
+    pub(crate) tried: BTreeMap<ContainerId, AttemptHistory>,
+    pub(crate) work: JoinSet<(ContainerId, AttemptEnd)>,
 }
 
 impl AdoptionQueue {
     /// Containers that are gone or have had a runner for long enough begin anew.
-    pub(in crate::control) fn forget(&mut self, state: &State) {
+    pub(crate) fn forget(&mut self, state: &State) {
         let now = Instant::now();
         self.tried.retain(|id, tried| {
             let settled = |container: &Arc<Container>| {
@@ -148,7 +148,7 @@ impl AdoptionQueue {
     }
 
     /// Takes note of an attempt's end.
-    pub(in crate::control) fn ended(&mut self, id: ContainerId, end: AttemptEnd) {
+    pub(crate) fn ended(&mut self, id: ContainerId, end: AttemptEnd) {
         let Some(tried) = self.tried.get_mut(&id) else {
             return;
         };

@@ -20,7 +20,7 @@ const MOST: usize = 4_096;
 
 /// A container that runs.
 #[derive(Debug)]
-pub(in crate::control) struct Sighting {
+pub(crate) struct Sighting {
     /// Since when it is known to.
     pub since: Instant,
     /// What labels its engine told last.
@@ -28,21 +28,17 @@ pub(in crate::control) struct Sighting {
 }
 
 /// Those that run, by the engine and by its own ids of them.
-pub(in crate::control) type Running = BTreeMap<EngineId, BTreeMap<String, Sighting>>;
+pub(crate) type Running = BTreeMap<EngineId, BTreeMap<String, Sighting>>;
 
 /// What engines have told of their containers to this leader.
 #[derive(Debug, Default)]
-pub(in crate::control) struct Sightings {
+pub(crate) struct Sightings {
     running: Mutex<Running>,
 }
 
 impl Sightings {
     /// Notes what an engine told.
-    pub(in crate::control) fn note<'a>(
-        &self,
-        engine: EngineId,
-        found: impl IntoIterator<Item = &'a ObservedContainer>,
-    ) {
+    pub(crate) fn note<'a>(&self, engine: EngineId, found: impl IntoIterator<Item = &'a ObservedContainer>) {
         let mut all = self.lock();
         let running = all.entry(engine).or_default();
         for one in found {

@@ -6,11 +6,9 @@ use super::*;
 use crate::{
     command::{ControllerKind, EngineCommand, Reply},
     consensus::{Leadership, ProposeError},
-    control::{
-        engines::adopt_queue::JOINING,
-        fixture::{SingleNode, TERM},
-    },
     engine::fake::{Answer, FakeEngine},
+    engines::adopt_queue::JOINING,
+    fixture::{SingleNode, TERM},
     model::{
         ContainerState, EngineId, EngineState, Labels, MAY_ADOPT, ObservedContainer, ObservedState, Revision,
         Tables,

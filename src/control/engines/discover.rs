@@ -24,8 +24,8 @@ use tokio::{
 
 use super::{adopt_sightings::Sightings, round_trips::RoundTripRecorder};
 use crate::{
+    EngineTrips, StateHandle,
     command::{Command, ContainerCommand, ControllerKind, EngineCommand},
-    control::{EngineTrips, StateHandle},
     engine::{self, Endpoint, EngineAccess, EngineEvent},
     model::{
         Container, Engine, EngineId, EngineState, HealthStatus, Networks, ObjectKind, ObservedContainer,
@@ -66,7 +66,7 @@ const NOTES: usize = 512;
 /// Doubts that may wait for the watcher.
 const ASKS: usize = 64;
 
-pub(in crate::control) async fn run<R: StateHandle>(
+pub(crate) async fn run<R: StateHandle>(
     replica: R,
     trips: Arc<EngineTrips>,
     access: EngineAccess,

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    control::fixture::SingleNode,
+    fixture::SingleNode,
     model::{ContainerId, ContainerState, Labels},
 };
 

@@ -12,8 +12,8 @@ use futures::{future::join_all, stream::BoxStream};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    StateHandle,
     backoff::Backoff,
-    control::StateHandle,
     engine::{EngineAccess, ImageFile, PoolEngine, PoolError, UnusedUploads, digest_in},
     model::{Blob, BlobId, BundleId, Engine, EngineId, EngineState, Pool, PoolId},
     state::State,
@@ -65,7 +65,7 @@ impl ReadBundle {
     }
 }
 
-pub(in crate::control) async fn run<R: StateHandle>(replica: R, access: EngineAccess) {
+pub(crate) async fn run<R: StateHandle>(replica: R, access: EngineAccess) {
     let pinned = |state: &State| -> BTreeSet<(PoolId, Option<String>)> {
         state.pools().map(|pool| (pool.id, pool.digest.clone())).collect()
     };

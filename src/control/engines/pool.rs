@@ -18,9 +18,9 @@ use super::{
     pool_work::{Failure, Job, Unseal, Work},
 };
 use crate::{
+    StateHandle,
     backoff::Backoff,
     command::{Command, ControllerKind, PoolCommand, PoolStep},
-    control::StateHandle,
     engine::EngineAccess,
     model::{ContainerId, Engine, EngineId, EngineState, ObjectKind, Pool, PoolId, Tables},
     plan::{self, Growth},
@@ -71,7 +71,7 @@ struct PoolPlan {
     kept: BTreeSet<ContainerId>,
 }
 
-pub(in crate::control) async fn run<R: StateHandle>(
+pub(crate) async fn run<R: StateHandle>(
     replica: R,
     access: EngineAccess,
     adopter: Option<Arc<Adopter>>,

@@ -33,7 +33,7 @@ impl fmt::Debug for Unseal {
 
 /// What an engine is to do for a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::control) enum Job {
+pub(crate) enum Job {
     Make(u64),
     /// Starts a container that has exited.
     Restart(u64),
@@ -71,7 +71,7 @@ impl Failure {
 /// The result of a job: the step to propose, if any.
 type Done = Result<Option<PoolStep>, Failure>;
 
-pub(in crate::control) struct Work {
+pub(crate) struct Work {
     access: EngineAccess,
     unseal: Unseal,
     read_bundle: ReadBundle,
@@ -84,7 +84,7 @@ pub(in crate::control) struct Work {
 }
 
 impl Work {
-    pub(in crate::control) fn new(
+    pub(crate) fn new(
         access: EngineAccess,
         unseal: Unseal,
         read_bundle: ReadBundle,
@@ -102,13 +102,7 @@ impl Work {
     }
 
     /// Begins a job, unless its engine is busy or its container is being worked on. Whether it did.
-    pub(in crate::control) fn begin(
-        &mut self,
-        state: &Arc<State>,
-        pool: &Arc<Pool>,
-        engine: EngineId,
-        job: Job,
-    ) -> bool {
+    pub(crate) fn begin(&mut self, state: &Arc<State>, pool: &Arc<Pool>, engine: EngineId, job: Job) -> bool {
         let mut theirs = self.jobs.values().filter(|(_, other, _)| *other == engine);
         let same =
             |(id, _, other): &(PoolId, EngineId, Job)| *id == pool.id && other.number() == job.number();

@@ -18,11 +18,11 @@ impl EngineTrips {
         self.with(|trips| trips.clone())
     }
 
-    pub(in crate::control) fn note(&self, engine: EngineId, took: Duration) {
+    pub(crate) fn note(&self, engine: EngineId, took: Duration) {
         self.with(|trips| trips.insert(engine, took));
     }
 
-    pub(in crate::control) fn forget(&self, engine: EngineId) {
+    pub(crate) fn forget(&self, engine: EngineId) {
         self.with(|trips| trips.remove(&engine));
     }
 
@@ -34,7 +34,7 @@ impl EngineTrips {
 
 /// Records one engine's round-trip times while the engine is watched.
 #[derive(Debug)]
-pub(in crate::control) struct RoundTripRecorder {
+pub(crate) struct RoundTripRecorder {
     pub trips: std::sync::Arc<EngineTrips>,
     pub engine: EngineId,
 }

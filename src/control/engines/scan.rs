@@ -18,8 +18,8 @@ use tokio::{
 
 use super::scan_pace::ScanLimiter;
 use crate::{
+    StateHandle,
     command::{Command, ControllerKind, DiscoveryCommand},
-    control::StateHandle,
     model::{
         ContainerId, DiscoveredRunner, Finding, FindingKind, JoinRole, JoinTokenId, ObjectKind, Scan,
         ScanCount, ScanId, ScanPlan, ScanState, SecretHash, Tables,
@@ -72,7 +72,7 @@ impl Scanning {
     }
 }
 
-pub(in crate::control) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u64) {
+pub(crate) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u64) {
     let mut applied = replica.watch(SCANS);
     let mut due = Instant::now();
     loop {

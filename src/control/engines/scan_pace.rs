@@ -9,14 +9,14 @@ const KEPT: Duration = Duration::from_millis(100);
 
 /// Limits the rate of a scan's probes.
 #[derive(Debug)]
-pub(in crate::control) struct ScanLimiter {
+pub(crate) struct ScanLimiter {
     /// The interval between two probes.
     each: Duration,
     next: Instant,
 }
 
 impl ScanLimiter {
-    pub(in crate::control) fn new(rate: u32, now: Instant) -> Self {
+    pub(crate) fn new(rate: u32, now: Instant) -> Self {
         Self {
             each: Duration::from_secs(1) / rate.max(1),
             next: now,
@@ -24,7 +24,7 @@ impl ScanLimiter {
     }
 
     /// Whether one more may go now.
-    pub(in crate::control) fn take(&mut self, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
         if now < self.next {
             return false;
         }
@@ -34,7 +34,7 @@ impl ScanLimiter {
     }
 
     /// When the next one may go.
-    pub(in crate::control) fn next(&self) -> Instant {
+    pub(crate) fn next(&self) -> Instant {
         self.next
     }
 }

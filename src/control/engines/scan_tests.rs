@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     command::{ControllerKind, Outcome, Reply},
     consensus::{Leadership, ProposeError},
-    control::fixture::{SingleNode, TERM},
+    fixture::{SingleNode, TERM},
     model::{Revision, Tables},
 };
 

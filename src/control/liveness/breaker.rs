@@ -7,15 +7,15 @@
 use tokio::time::Instant;
 
 use crate::{
+    StateHandle,
     command::{ClusterCommand, Command, ControllerKind},
-    control::StateHandle,
     model::{Breaker, BreakerThreshold, Revision},
     plan::Tally,
 };
 
 /// What the leader remembers of the breaker between its looks.
 #[derive(Debug, Default)]
-pub(in crate::control) struct Watch {
+pub(crate) struct Watch {
     /// Since when few enough are silent while it is open.
     calm: Option<Instant>,
     /// The version that was last told to the log of this process.
@@ -29,7 +29,7 @@ impl Watch {
     }
 
     /// The change that is due.
-    pub(in crate::control) fn look(
+    pub(crate) fn look(
         &mut self,
         breaker: &Breaker,
         tally: &Tally,
@@ -85,7 +85,7 @@ impl Watch {
 }
 
 /// Proposes a change of the breaker. What fails is decided anew by the next look.
-pub(in crate::control) async fn propose<R: StateHandle>(replica: R, command: ClusterCommand) {
+pub(crate) async fn propose<R: StateHandle>(replica: R, command: ClusterCommand) {
     match replica
         .propose(ControllerKind::Breaker, Command::Cluster(command))
         .await

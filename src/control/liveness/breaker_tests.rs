@@ -14,11 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::HeartbeatBatch;
 use crate::{
+    Controller, LivenessTable, StateHandle as _,
     command::{ClusterCommand, Command, ContainerCommand, Precondition},
-    control::{
-        Controller, LivenessTable, StateHandle as _,
-        fixture::{SingleNode, deps},
-    },
+    fixture::{SingleNode, deps},
     model::{ContainerId, ContainerState},
     state::State,
 };

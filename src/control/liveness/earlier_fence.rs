@@ -6,15 +6,15 @@
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
+    StateHandle,
     command::{ClusterCommand, Command, ControllerKind},
-    control::StateHandle,
     model::{Liveness, Revision},
     task::SpawnBoxed,
 };
 
 /// What the leader remembers between its looks.
 #[derive(Debug, Default)]
-pub(in crate::control) struct Waiting {
+pub(crate) struct Waiting {
     /// Which change it waits for, and since when.
     change: Option<(Revision, Instant)>,
     proposing: JoinSet<()>,
@@ -22,7 +22,7 @@ pub(in crate::control) struct Waiting {
 
 impl Waiting {
     /// Proposes the end of the earlier fence once that is due.
-    pub(in crate::control) fn look<R: StateHandle>(&mut self, replica: &R, liveness: &Liveness, term: u64) {
+    pub(crate) fn look<R: StateHandle>(&mut self, replica: &R, liveness: &Liveness, term: u64) {
         while self.proposing.try_join_next().is_some() {}
         // Not a clock that was read before this state.
         let due = self.due(liveness, term, Instant::now());
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
     use crate::{
         command::Precondition,
-        control::fixture::{SingleNode, TERM},
+        fixture::{SingleNode, TERM},
         model::LivenessTimeouts,
     };
 

@@ -24,10 +24,8 @@ use super::{
     resident::runner_in,
 };
 use crate::{
-    engine::{
-        Endpoint, Program,
-        connection::{calls::Connection, error::CallError, responses::Inspection},
-    },
+    Endpoint, Program,
+    connection::{calls::Connection, error::CallError, responses::Inspection},
     model::{MAY_ADOPT, Name, Selector, text::sanitize},
 };
 

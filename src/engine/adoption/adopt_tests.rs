@@ -1,7 +1,7 @@
 use std::io::Write as _;
 
 use super::*;
-use crate::engine::fake::{Answer, FakeEngine};
+use crate::fake::{Answer, FakeEngine};
 
 const INSPECT: &str = "GET /containers/ab12/json";
 const TOP: &str = "GET /containers/ab12/top";

@@ -22,19 +22,19 @@ const CHUNK: usize = 256 << 10;
 const HEADERS: usize = 256 << 10;
 
 /// An archive of a few small entries, followed by one program that is streamed from disk.
-pub(in crate::engine) struct Upload(Builder<Vec<u8>>);
+pub(crate) struct Upload(Builder<Vec<u8>>);
 
 impl Upload {
-    pub(in crate::engine) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Builder::new(Vec::new()))
     }
 
-    pub(in crate::engine) fn directory(&mut self, name: &str, mode: u32, uid: u32) -> io::Result<()> {
+    pub(crate) fn directory(&mut self, name: &str, mode: u32, uid: u32) -> io::Result<()> {
         self.append(name, header(EntryType::Directory, 0, mode, uid), &[])
     }
 
     /// Adds a world-readable file that belongs to root.
-    pub(in crate::engine) fn file(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn file(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
         let header = header(EntryType::Regular, content.len() as u64, 0o644, 0);
         self.append(name, header, content)
     }
@@ -47,7 +47,7 @@ impl Upload {
     }
 
     /// Returns the archive without a program.
-    pub(in crate::engine) fn into_bytes(self) -> io::Result<Bytes> {
+    pub(crate) fn into_bytes(self) -> io::Result<Bytes> {
         self.0.into_inner().map(Bytes::from)
     }
 

@@ -9,18 +9,18 @@ use super::{
     program::Program,
 };
 use crate::{
-    engine::connection::calls::Connection,
+    connection::calls::Connection,
     model::{ContainerSpec, ENTRY_POINT_FILE, EntryPoint, IMAGE_VOLUMES_FILE, SECRETS_LINK, text::sanitize},
 };
 
 /// Where the binary is. Adoption replaces this file with its own copy.
-pub(in crate::engine) const BINARY: &str = "/.quorate/quorate";
+pub(crate) const BINARY: &str = "/.quorate/quorate";
 
 /// Copies the binary, the entry point of `image` and the links to secrets into a container that was created from it.
 ///
 /// # Errors
 /// Why the container cannot be started, for a person to act on.
-pub(in crate::engine) async fn install(
+pub(crate) async fn install(
     connection: &Connection,
     container: &str,
     image: &str,

@@ -16,7 +16,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::archive::{self, First, Upload};
 use crate::{
-    engine::connection::{calls::Connection, error::CallError, responses::Inspection, timeouts::Step},
+    connection::{calls::Connection, error::CallError, responses::Inspection, timeouts::Step},
     model::text::sanitize,
 };
 
@@ -27,7 +27,7 @@ const MOST_OUTPUT: usize = 4 << 10;
 
 /// Why something did not work inside a container.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::engine) enum InsideError {
+pub(crate) enum InsideError {
     #[error(transparent)]
     Call(CallError),
     #[error("the runner binary cannot be read: {0}")]
@@ -56,7 +56,7 @@ impl From<CallError> for InsideError {
 
 /// A running container, and the connection to its engine.
 #[derive(Clone)]
-pub(in crate::engine) struct RunningContainer {
+pub(crate) struct RunningContainer {
     pub connection: Connection,
     pub container: String,
 }
@@ -68,14 +68,14 @@ impl fmt::Debug for RunningContainer {
 }
 
 /// A program to run.
-pub(in crate::engine) struct Run<'a> {
+pub(crate) struct Run<'a> {
     pub command: &'a [String],
     pub env: Vec<String>,
 }
 
 impl RunningContainer {
     /// What the engine knows of it.
-    pub(in crate::engine) async fn inspect(&self) -> Result<Inspection, CallError> {
+    pub(crate) async fn inspect(&self) -> Result<Inspection, CallError> {
         self.connection.inspect(&self.container).await
     }
 
@@ -105,7 +105,7 @@ impl RunningContainer {
 
     /// The first of a file's bytes. A link is not followed: whoever may write here could make it lead to
     /// what only others may read.
-    pub(in crate::engine) async fn read(&self, path: &str, most: usize) -> Result<Vec<u8>, InsideError> {
+    pub(crate) async fn read(&self, path: &str, most: usize) -> Result<Vec<u8>, InsideError> {
         match self.first(path, most).await? {
             First::File(content) => Ok(content),
             First::Link(_) => Err(InsideError::Failed(format!("{path} is a link"))),
@@ -155,7 +155,7 @@ impl RunningContainer {
     }
 
     /// Runs a program to its end and gives its output.
-    pub(in crate::engine) async fn run(&self, run: Run<'_>) -> Result<String, InsideError> {
+    pub(crate) async fn run(&self, run: Run<'_>) -> Result<String, InsideError> {
         let id = self.create(run, Attached::Output).await?;
         let (output, _) = self.attach(&id).await?;
         let output = async { Ok::<_, CallError>(collect(output).await) };
@@ -210,7 +210,7 @@ impl RunningContainer {
     }
 
     /// How a started program is.
-    pub(in crate::engine) async fn look(&self, id: &str) -> Result<ExecInspectResponse, CallError> {
+    pub(crate) async fn look(&self, id: &str) -> Result<ExecInspectResponse, CallError> {
         let step = Step::query("inspecting a program");
         let call = self.connection.docker.inspect_exec(id);
         self.connection.call(step, call).await

@@ -1,13 +1,13 @@
 //! Finds the directories of a container into which a program can be copied so that it runs there.
 
-use crate::engine::connection::responses::Inspection;
+use crate::connection::responses::Inspection;
 
 /// Directories that are tried in one container.
 const MOST_DIRS: usize = 8;
 
 /// A directory that may take the binary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::engine) struct InstallDir {
+pub(crate) struct InstallDir {
     pub path: String,
     /// Only a program inside can write there: what the engine unpacks would not be seen.
     pub by_shell: bool,

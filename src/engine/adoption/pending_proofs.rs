@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::{sync::watch, time::Instant};
 
 use super::proof::{PROOF_LIMIT, ProofError};
-use crate::{engine::Endpoint, model::session::EngineProof, task::spawn_boxed};
+use crate::{Endpoint, model::session::EngineProof, task::spawn_boxed};
 
 /// The most pending verifications, in total and for one container. A further one ends with its request.
 const MAX_PENDING: usize = 256;
@@ -39,7 +39,7 @@ struct Pending {
 
 /// The verifications whose results have not been collected.
 #[derive(Default)]
-pub(in crate::engine) struct PendingProofs(Mutex<Vec<Pending>>);
+pub(crate) struct PendingProofs(Mutex<Vec<Pending>>);
 
 /// The proofs are secret.
 impl std::fmt::Debug for PendingProofs {

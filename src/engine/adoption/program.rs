@@ -58,7 +58,7 @@ impl Program {
     }
 
     /// Where it is.
-    pub(in crate::engine) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 

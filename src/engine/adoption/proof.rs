@@ -23,13 +23,11 @@ use super::{
     pending_proofs::Claim,
 };
 use crate::{
-    engine::{
-        Endpoint, EngineAccess,
-        connection::{
-            calls::Connection,
-            error::CallError,
-            responses::{Inspection, Mount},
-        },
+    Endpoint, EngineAccess,
+    connection::{
+        calls::Connection,
+        error::CallError,
+        responses::{Inspection, Mount},
     },
     model::session::EngineProof,
 };

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     destinations::Destinations,
-    engine::fake::{Answer, FakeEngine},
+    fake::{Answer, FakeEngine},
 };
 
 const INSPECT: &str = "GET /containers/ab12/json";

@@ -5,7 +5,7 @@
 use bollard::models::ExecInspectResponse;
 
 use super::inside::{InsideError, RunningContainer};
-use crate::engine::connection::responses::Inspection;
+use crate::connection::responses::Inspection;
 
 /// Programs started by the engine that are looked at for a runner. One that was brought in is found among
 /// the container's processes too.

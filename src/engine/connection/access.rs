@@ -11,8 +11,9 @@ use super::{
     transport::{ReceivedBytes, Stream},
 };
 use crate::{
+    adoption::pending_proofs::PendingProofs,
     destinations::Destinations,
-    engine::{adoption::pending_proofs::PendingProofs, last_poll::Note},
+    last_poll::Note,
     model::{ContainerId, Engine, EngineId, EngineUrl, ManagerId},
 };
 
@@ -40,9 +41,9 @@ pub struct EngineAccess {
     looks: Option<(Arc<PathBuf>, u64)>,
     /// Which manager this is, and the way through the others.
     relay: Option<(ManagerId, Arc<dyn Relay>)>,
-    pub(in crate::engine) calls: Arc<Calls>,
-    pub(in crate::engine) proofs: Arc<Semaphore>,
-    pub(in crate::engine) pending_proofs: Arc<PendingProofs>,
+    pub(crate) calls: Arc<Calls>,
+    pub(crate) proofs: Arc<Semaphore>,
+    pub(crate) pending_proofs: Arc<PendingProofs>,
 }
 
 impl EngineAccess {
@@ -115,14 +116,14 @@ enum SocketOwner {
 
 /// An engine's Unix socket on the machine of another manager or of a runner.
 #[derive(Debug, Clone)]
-pub(in crate::engine) struct SocketElsewhere {
+pub(crate) struct SocketElsewhere {
     owner: SocketOwner,
     engine: EngineId,
     relay: Arc<dyn Relay>,
 }
 
 impl SocketElsewhere {
-    pub(in crate::engine) async fn open(&self) -> Result<Box<dyn Stream>, NotSent> {
+    pub(crate) async fn open(&self) -> Result<Box<dyn Stream>, NotSent> {
         match self.owner {
             SocketOwner::Manager(manager) => {
                 let opened = self.relay.open(manager, self.engine).await;
@@ -157,12 +158,12 @@ pub struct Endpoint {
     pub certificates: PathBuf,
     /// The engine's own id, once it is known: another one that answers there is not asked for anything.
     pub own_id: Option<String>,
-    pub(in crate::engine) destinations: Destinations,
+    pub(crate) destinations: Destinations,
     /// Where it is noted that it is looked at.
-    pub(in crate::engine) look: Option<Note>,
+    pub(crate) look: Option<Note>,
     /// What has come from it, where that has a bound.
-    pub(in crate::engine) heard: Option<ReceivedBytes>,
-    pub(in crate::engine) elsewhere: Option<SocketElsewhere>,
+    pub(crate) heard: Option<ReceivedBytes>,
+    pub(crate) elsewhere: Option<SocketElsewhere>,
 }
 
 impl Endpoint {
@@ -180,7 +181,7 @@ impl Endpoint {
     }
 
     /// The runner that offers this engine.
-    pub(in crate::engine) fn runner(&self) -> Option<ContainerId> {
+    pub(crate) fn runner(&self) -> Option<ContainerId> {
         match self.elsewhere.as_ref()?.owner {
             SocketOwner::Runner(runner) => Some(runner),
             SocketOwner::Manager(_) => None,

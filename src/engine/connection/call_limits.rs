@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::engine::Endpoint;
+use crate::Endpoint;
 
 /// Calls that may be under way at once.
 const ALL: usize = 64;
@@ -16,18 +16,18 @@ const TO_ONE: usize = 4;
 
 /// The calls that are under way, by where they go.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Calls(Mutex<BTreeMap<String, usize>>);
+pub(crate) struct Calls(Mutex<BTreeMap<String, usize>>);
 
 /// A call that is under way, until this is dropped.
 #[derive(Debug)]
-pub(in crate::engine) struct Call {
+pub(crate) struct Call {
     all: Arc<Calls>,
     to: String,
 }
 
 impl Calls {
     /// A place for one more call, if there is one.
-    pub(in crate::engine) fn begin(self: &Arc<Self>, engine: &Endpoint) -> Option<Call> {
+    pub(crate) fn begin(self: &Arc<Self>, engine: &Endpoint) -> Option<Call> {
         // The sockets of all workers usually have the same path.
         let to = engine
             .runner()

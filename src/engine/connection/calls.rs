@@ -30,11 +30,9 @@ use super::{
     transport::{ANSWER, Destination, Meter},
 };
 use crate::{
-    engine::{
-        Endpoint,
-        observed::{self, ENABLED, EVENTS, NETWORK_EVENTS},
-    },
+    Endpoint,
     model::{Labels, ObservedContainer, Timestamp},
+    observed::{self, ENABLED, EVENTS, NETWORK_EVENTS},
 };
 
 /// The first API version that reports the origin of an image.
@@ -45,7 +43,7 @@ const IDENTITY_API: (usize, usize) = (1, 53);
 const BEFORE: Duration = Duration::from_secs(60);
 
 /// Containers, or networks, that one engine may have: more than one machine runs.
-pub(in crate::engine) const MOST: usize = 4_096;
+pub(crate) const MOST: usize = 4_096;
 
 /// Labels that its containers may have together.
 const LABELS: usize = 16 * MOST;
@@ -60,11 +58,7 @@ const PROGRESS: u64 = 16 << 20;
 const MAX_OWN_ID: usize = 128;
 
 /// Counts the labels of one more element of a list, all of which may have so many together.
-pub(in crate::engine) fn count_labels(
-    so_far: &mut usize,
-    labels: &Labels,
-    most: usize,
-) -> Result<(), ResponseTooLarge> {
+pub(crate) fn count_labels(so_far: &mut usize, labels: &Labels, most: usize) -> Result<(), ResponseTooLarge> {
     *so_far += labels.iter().count();
     if *so_far > most {
         return Err(ResponseTooLarge::Things(most));
@@ -96,7 +90,7 @@ async fn limited<T, E: Into<CallError>>(
 
 /// A connection to one engine, at an API version that both sides speak.
 #[derive(Clone)]
-pub(in crate::engine) struct Connection {
+pub(crate) struct Connection {
     way: Destination,
     /// The engine's own id, if it is known to have one.
     own_id: Option<String>,
@@ -105,12 +99,12 @@ pub(in crate::engine) struct Connection {
     /// Whether the latest call has failed with a transient error.
     interrupted: Arc<AtomicBool>,
     /// Its requests must go through [`Self::call`].
-    pub(in crate::engine) docker: Docker,
+    pub(crate) docker: Docker,
 }
 
 impl Connection {
     /// Connects to the engine that is meant.
-    pub(in crate::engine) async fn open(endpoint: &Endpoint) -> Result<Self, CallError> {
+    pub(crate) async fn open(endpoint: &Endpoint) -> Result<Self, CallError> {
         let own_id = endpoint.own_id.as_ref();
         let here = async {
             let way = Destination::to(endpoint).await.map_err(CallError::NotSent)?;
@@ -179,7 +173,7 @@ impl Connection {
     }
 
     /// The id of an engine that was not met before; `None` if it has none that lasts.
-    pub(in crate::engine) async fn own_id(&self) -> Result<Option<String>, CallError> {
+    pub(crate) async fn own_id(&self) -> Result<Option<String>, CallError> {
         let first = self.says().await?;
         // Podman makes up another one for each answer.
         let lasts = first.is_some() && self.says().await? == first;
@@ -203,7 +197,7 @@ impl Connection {
     }
 
     /// Runs a request within the time limits of its step.
-    pub(in crate::engine) async fn call<T, E: Into<CallError>>(
+    pub(crate) async fn call<T, E: Into<CallError>>(
         &self,
         step: Step,
         request: impl Future<Output = Result<T, E>>,
@@ -214,7 +208,7 @@ impl Connection {
         result
     }
 
-    pub(in crate::engine) fn was_interrupted(&self) -> bool {
+    pub(crate) fn was_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
@@ -234,7 +228,7 @@ impl Connection {
     }
 
     /// The events of labelled containers, and of any containers on networks, from a moment ago on.
-    pub(in crate::engine) fn events(&self) -> BoxStream<'static, Result<Event, CallError>> {
+    pub(crate) fn events(&self) -> BoxStream<'static, Result<Event, CallError>> {
         let since = Timestamp::from(SystemTime::now()).before(BEFORE).0 / 1_000;
         let stream = |filters: serde_json::Value| {
             let filters = escaped(&filters.to_string());
@@ -248,9 +242,7 @@ impl Connection {
     }
 
     /// All labelled containers, running or not: the engine's id of each, and what is known of it.
-    pub(in crate::engine) async fn list(
-        &self,
-    ) -> Result<Vec<(String, Option<ObservedContainer>)>, CallError> {
+    pub(crate) async fn list(&self) -> Result<Vec<(String, Option<ObservedContainer>)>, CallError> {
         let (mut list, mut labels) = (Vec::new(), 0);
         let take = |one| {
             let Some((container, told)) = observed::of_summary(one) else {
@@ -268,7 +260,7 @@ impl Connection {
         Ok(list)
     }
 
-    pub(in crate::engine) async fn list_with(
+    pub(crate) async fn list_with(
         &self,
         filters: serde_json::Value,
         take: impl FnMut(Summary) -> Result<(), ResponseTooLarge>,
@@ -284,11 +276,7 @@ impl Connection {
 
     /// Whether this container is the only one, running or not, that has a volume. An engine that does not
     /// even name this one has not understood.
-    pub(in crate::engine) async fn has_alone(
-        &self,
-        container: &str,
-        volume: &str,
-    ) -> Result<bool, CallError> {
+    pub(crate) async fn has_alone(&self, container: &str, volume: &str) -> Result<bool, CallError> {
         let mut having = Vec::new();
         let take = |one: Summary| {
             having.push(one.id);
@@ -300,11 +288,7 @@ impl Connection {
 
     /// Whether this container is the only one, running or not, that can write to a path of the engine's machine. An engine
     /// that does not tell how this one can has not understood.
-    pub(in crate::engine) async fn writes_alone(
-        &self,
-        container: &str,
-        path: &Path,
-    ) -> Result<bool, CallError> {
+    pub(crate) async fn writes_alone(&self, container: &str, path: &Path) -> Result<bool, CallError> {
         let mut writing = Vec::new();
         let take = |one: Summary| {
             if one.mounts.iter().flatten().any(|mount| mount.writes_to(path)) {
@@ -317,11 +301,7 @@ impl Connection {
     }
 
     /// Whether there is a directory at this path in a container, and no link to one.
-    pub(in crate::engine) async fn is_directory(
-        &self,
-        container: &str,
-        path: &str,
-    ) -> Result<bool, CallError> {
+    pub(crate) async fn is_directory(&self, container: &str, path: &str) -> Result<bool, CallError> {
         /// Go's `os.ModeDir`.
         const DIRECTORY: u32 = 1 << 31;
         let (container, path) = (escaped(container), escaped(path));
@@ -331,7 +311,7 @@ impl Connection {
     }
 
     /// Has `take` take each network.
-    pub(in crate::engine) async fn networks(
+    pub(crate) async fn networks(
         &self,
         take: impl FnMut(Network) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
@@ -344,7 +324,7 @@ impl Connection {
     }
 
     /// Passes each image to `take`.
-    pub(in crate::engine) async fn images(
+    pub(crate) async fn images(
         &self,
         take: impl FnMut(Image) -> Result<(), ResponseTooLarge>,
     ) -> Result<(), CallError> {
@@ -357,19 +337,19 @@ impl Connection {
     }
 
     /// How long an engine takes to answer nothing at all.
-    pub(in crate::engine) async fn ping(&self) -> Result<Duration, CallError> {
+    pub(crate) async fn ping(&self) -> Result<Duration, CallError> {
         let began = Instant::now();
         self.call(Step::query("waiting for a ping"), self.docker.ping())
             .await?;
         Ok(began.elapsed())
     }
 
-    pub(in crate::engine) async fn inspect(&self, container: &str) -> Result<Inspection, CallError> {
+    pub(crate) async fn inspect(&self, container: &str) -> Result<Inspection, CallError> {
         let target = format!("/containers/{}/json", escaped(container));
         self.answer("inspecting a container", &target, ANSWER).await
     }
 
-    pub(in crate::engine) async fn inspect_image(&self, image: &str) -> Result<Image, CallError> {
+    pub(crate) async fn inspect_image(&self, image: &str) -> Result<Image, CallError> {
         let (major, minor) = self.api.min(IDENTITY_API);
         let target = format!("/v{major}.{minor}/images/{}/json", escaped(image));
         self.call(

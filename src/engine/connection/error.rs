@@ -19,7 +19,7 @@ const DETAIL: usize = 300;
 
 /// What comes before anything can be sent went wrong: the engine has not been asked for anything.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::engine) enum NotSent {
+pub(crate) enum NotSent {
     #[error(
         "no engine responds at this socket: the socket must exist on its manager's machine and be accessible to that manager"
     )]
@@ -57,7 +57,7 @@ pub(in crate::engine) enum NotSent {
 
 /// An engine's response exceeds a limit on its size, items, chunks or rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::engine) enum ResponseTooLarge {
+pub(crate) enum ResponseTooLarge {
     #[error("the engine's response exceeds the limit of {} KiB; retrying later", .0 >> 10)]
     Bytes(u64),
     #[error("the engine reported more than the limit of {0} items at once; retrying later")]
@@ -70,7 +70,7 @@ pub(in crate::engine) enum ResponseTooLarge {
 
 /// Why an engine could not be asked.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::engine) enum CallError {
+pub(crate) enum CallError {
     #[error(transparent)]
     NotSent(NotSent),
     #[error("{0}")]
@@ -150,12 +150,12 @@ fn excess(error: &Bollard) -> Option<ResponseTooLarge> {
 
 impl CallError {
     /// Whether the engine answered that there is no such thing.
-    pub(in crate::engine) fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         self.status() == Some(404)
     }
 
     /// Whether what was asked for may have been done all the same.
-    pub(in crate::engine) fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         match self.status() {
             // What stands between us and the engine says so when it got no answer itself.
             Some(status) => matches!(status, 502 | 504),
@@ -164,7 +164,7 @@ impl CallError {
     }
 
     /// Whether the engine, or a proxy in front of it, was unavailable. The same call may then succeed a moment later.
-    pub(in crate::engine) fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::NotSent(_) | Self::Broken(_) | Self::TimedOut(Timeout::Silent(_))
@@ -172,7 +172,7 @@ impl CallError {
     }
 
     /// Whether the engine has no disk space for the call.
-    pub(in crate::engine) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let Self::Refused { words, .. } = self else {
             return false;
         };
@@ -181,7 +181,7 @@ impl CallError {
     }
 
     /// Whether an authorization plugin or a proxy has denied the call. The engine itself also uses 403, for conflicts.
-    pub(in crate::engine) fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         let Self::Refused { status, words } = self else {
             return false;
         };
@@ -190,7 +190,7 @@ impl CallError {
     }
 
     /// What the engine answered, if it did.
-    pub(in crate::engine) fn status(&self) -> Option<u16> {
+    pub(crate) fn status(&self) -> Option<u16> {
         match self {
             Self::Refused { status, .. } => Some(*status),
             _ => None,
@@ -198,7 +198,7 @@ impl CallError {
     }
 
     /// What the other side or the system said, for this manager's log.
-    pub(in crate::engine) fn detail(&self) -> String {
+    pub(crate) fn detail(&self) -> String {
         let text = match self {
             Self::Refused { status, words } => format!("status {status}: {words}"),
             other => error_chain(other),
@@ -207,7 +207,7 @@ impl CallError {
     }
 
     /// The error in words of our own; what else there is to know of it goes into the log.
-    pub(in crate::engine) fn told(&self) -> String {
+    pub(crate) fn told(&self) -> String {
         tracing::info!(detail = self.detail(), "an engine request failed");
         self.to_string()
     }

@@ -46,7 +46,7 @@ pub(super) fn escaped(text: &str) -> String {
 }
 
 /// Asks and reads the whole answer, which is one object of so many bytes at most.
-pub(in crate::engine) async fn answer<T: DeserializeOwned>(
+pub(crate) async fn answer<T: DeserializeOwned>(
     way: &Destination,
     target: &str,
     most: u64,
@@ -70,7 +70,7 @@ pub(super) async fn stat(way: &Destination, target: &str) -> Result<FileStat, Ca
 }
 
 /// Asks for a list and has `take` take each of its elements, of which there may be so many, until it refuses one.
-pub(in crate::engine) async fn each<T: DeserializeOwned>(
+pub(crate) async fn each<T: DeserializeOwned>(
     way: &Destination,
     target: &str,
     most: usize,
@@ -108,10 +108,7 @@ fn is_blank(text: &[u8]) -> bool {
 }
 
 /// Events from now on, one a line, until the stream ends or makes no sense any more.
-pub(in crate::engine) fn events(
-    way: Destination,
-    target: String,
-) -> BoxStream<'static, Result<Event, CallError>> {
+pub(crate) fn events(way: Destination, target: String) -> BoxStream<'static, Result<Event, CallError>> {
     let meter = Meter::new(EVENT);
     let opened = async move {
         match get(&way, &target, meter.clone()).await {

@@ -85,14 +85,14 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<BTreeMap<String, T>> {
 /// What the engine speaks.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Version {
+pub(crate) struct Version {
     pub api_version: Option<String>,
 }
 
 /// Which engine it is.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::engine) struct Info {
+pub(crate) struct Info {
     #[serde(rename = "ID")]
     pub id: Option<String>,
 }
@@ -100,7 +100,7 @@ pub(in crate::engine) struct Info {
 /// A container in a list.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Summary {
+pub(crate) struct Summary {
     pub id: Option<String>,
     #[serde(deserialize_with = "few")]
     pub names: Option<Vec<String>>,
@@ -117,7 +117,7 @@ pub(in crate::engine) struct Summary {
 /// The networks of a container, by name.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct NetworkSettings {
+pub(crate) struct NetworkSettings {
     #[serde(deserialize_with = "few")]
     pub networks: Option<BTreeMap<String, IgnoredAny>>,
 }
@@ -125,7 +125,7 @@ pub(in crate::engine) struct NetworkSettings {
 /// An inspected container.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Inspection {
+pub(crate) struct Inspection {
     pub id: Option<String>,
     pub name: Option<String>,
     /// The id of its image.
@@ -143,7 +143,7 @@ pub(in crate::engine) struct Inspection {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct State {
+pub(crate) struct State {
     pub status: Option<String>,
     pub running: Option<bool>,
     pub paused: Option<bool>,
@@ -153,13 +153,13 @@ pub(in crate::engine) struct State {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Health {
+pub(crate) struct Health {
     pub status: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Config {
+pub(crate) struct Config {
     /// The name of its image.
     pub image: Option<String>,
     pub user: Option<String>,
@@ -169,7 +169,7 @@ pub(in crate::engine) struct Config {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct HostConfig {
+pub(crate) struct HostConfig {
     pub readonly_rootfs: Option<bool>,
     #[serde(deserialize_with = "few")]
     pub tmpfs: Option<Texts>,
@@ -177,7 +177,7 @@ pub(in crate::engine) struct HostConfig {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Mount {
+pub(crate) struct Mount {
     #[serde(rename = "Type")]
     pub kind: Option<String>,
     pub name: Option<String>,
@@ -198,7 +198,7 @@ impl Mount {
 /// What is at a path in a container.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::engine) struct FileStat {
+pub(crate) struct FileStat {
     /// Its kind and who may use it, as Go writes them.
     pub mode: u32,
 }
@@ -206,7 +206,7 @@ pub(in crate::engine) struct FileStat {
 /// A network.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Network {
+pub(crate) struct Network {
     pub id: Option<String>,
     pub name: Option<String>,
     pub driver: Option<String>,
@@ -219,7 +219,7 @@ pub(in crate::engine) struct Network {
 /// An image.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Image {
+pub(crate) struct Image {
     pub architecture: Option<String>,
     pub id: Option<String>,
     #[serde(deserialize_with = "few")]
@@ -241,7 +241,7 @@ fn text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> 
 /// The origin of an image: <https://docs.docker.com/reference/api/engine/version/v1.57/schemas/Identity/>.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Identity {
+pub(crate) struct Identity {
     #[serde(deserialize_with = "few")]
     pub build: Option<Vec<IgnoredAny>>,
     #[serde(deserialize_with = "few")]
@@ -251,14 +251,14 @@ pub(in crate::engine) struct Identity {
 /// A repository that an image was pulled from or pushed to.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct PullIdentity {
+pub(crate) struct PullIdentity {
     pub repository: String,
 }
 
 /// The default command and the volumes of an image.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct ImageConfig {
+pub(crate) struct ImageConfig {
     #[serde(deserialize_with = "few")]
     pub entrypoint: Option<Vec<String>>,
     #[serde(deserialize_with = "few")]
@@ -270,7 +270,7 @@ pub(in crate::engine) struct ImageConfig {
 /// Something happened.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Event {
+pub(crate) struct Event {
     #[serde(rename = "Type")]
     pub kind: Option<String>,
     pub action: Option<String>,
@@ -280,7 +280,7 @@ pub(in crate::engine) struct Event {
 /// To what it happened.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(in crate::engine) struct Actor {
+pub(crate) struct Actor {
     #[serde(rename = "ID")]
     pub id: Option<String>,
     #[serde(deserialize_with = "few")]

@@ -20,21 +20,21 @@ const PIECE: usize = 256 << 10;
 const PARTS: (usize, usize) = (1_024, 64);
 
 /// The bytes of an answer, part by part as the engine sends them.
-pub(in crate::engine) struct Body {
+pub(crate) struct Body {
     incoming: Incoming,
     /// Parts that there may be more.
     parts: usize,
 }
 
 impl Body {
-    pub(in crate::engine) fn of(response: Response<Incoming>) -> Self {
+    pub(crate) fn of(response: Response<Incoming>) -> Self {
         Self {
             incoming: response.into_body(),
             parts: PARTS.0,
         }
     }
 
-    pub(in crate::engine) async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
+    pub(crate) async fn next(&mut self) -> Option<Result<Bytes, CallError>> {
         loop {
             let frame = poll_fn(|cx| Pin::new(&mut self.incoming).poll_frame(cx)).await?;
             match frame.map(Frame::into_data) {
@@ -55,14 +55,14 @@ impl Body {
 }
 
 /// A body that is cut into pieces.
-pub(in crate::engine) struct Pieces {
+pub(crate) struct Pieces {
     body: Body,
     /// What has come and is in no piece yet.
     begun: BytesMut,
 }
 
 impl Pieces {
-    pub(in crate::engine) fn of(response: Response<Incoming>) -> Self {
+    pub(crate) fn of(response: Response<Incoming>) -> Self {
         Self {
             body: Body::of(response),
             begun: BytesMut::new(),
@@ -96,7 +96,7 @@ impl Pieces {
 
 /// Finds where an element of a JSON list ends.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Element {
+pub(crate) struct Element {
     /// How many lists and objects are open in it.
     depth: u64,
     in_text: bool,

@@ -14,7 +14,7 @@ const PINGS: u32 = 5;
 
 /// The purpose of a call, and its time limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) struct Step {
+pub(crate) struct Step {
     /// It follows "timed out" in a message.
     action: &'static str,
     /// How long the engine may respond to nothing.
@@ -26,7 +26,7 @@ pub(in crate::engine) struct Step {
 
 impl Step {
     /// A call that changes nothing.
-    pub(in crate::engine) const fn query(action: &'static str) -> Self {
+    pub(crate) const fn query(action: &'static str) -> Self {
         Self {
             action,
             silence: Duration::from_secs(5),
@@ -36,7 +36,7 @@ impl Step {
     }
 
     /// A call that runs a short program, or reads a file, in a container.
-    pub(in crate::engine) const fn inside(action: &'static str) -> Self {
+    pub(crate) const fn inside(action: &'static str) -> Self {
         Self {
             silence: Duration::from_secs(20),
             limit: Duration::from_secs(120),
@@ -45,7 +45,7 @@ impl Step {
     }
 
     /// A call that changes something. It tolerates a longer silence, because abandoning it wastes the engine's work.
-    pub(in crate::engine) const fn change(action: &'static str) -> Self {
+    pub(crate) const fn change(action: &'static str) -> Self {
         Self {
             action,
             silence: Duration::from_secs(60),
@@ -55,14 +55,14 @@ impl Step {
     }
 
     /// A change that transfers an image or a project's files.
-    pub(in crate::engine) const fn transfer(action: &'static str) -> Self {
+    pub(crate) const fn transfer(action: &'static str) -> Self {
         Self::change(action).within(Self::LONGEST)
     }
 
     /// The longest limit of any step.
     pub(super) const LONGEST: Duration = Duration::from_secs(3600);
 
-    pub(in crate::engine) const fn within(self, limit: Duration) -> Self {
+    pub(crate) const fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
@@ -91,7 +91,7 @@ impl Step {
 
 /// The limit that ended a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) enum Timeout {
+pub(crate) enum Timeout {
     Silent(Step),
     Overdue(Step),
 }

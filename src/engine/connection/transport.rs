@@ -37,8 +37,8 @@ use super::{
     error::{NotSent, ResponseTooLarge},
 };
 use crate::{
+    Endpoint,
     destinations::{Destinations, DialError},
-    engine::Endpoint,
     model::EngineUrl,
     rate_limit::{RateLimit, TokenBucket},
     security::engine_client,
@@ -69,10 +69,10 @@ const READ: u64 = 256;
 
 /// The rate limit on the bytes received from one engine, shared by all its connections.
 #[derive(Debug, Clone)]
-pub(in crate::engine) struct ReceivedBytes(Arc<Mutex<TokenBucket>>);
+pub(crate) struct ReceivedBytes(Arc<Mutex<TokenBucket>>);
 
 impl ReceivedBytes {
-    pub(in crate::engine) fn nothing() -> Self {
+    pub(crate) fn nothing() -> Self {
         Self(Arc::new(Mutex::new(TokenBucket::full(HEARD))))
     }
 
@@ -89,7 +89,7 @@ impl ReceivedBytes {
 
 /// The route to an engine, and the rate limit on its responses.
 #[derive(Clone)]
-pub(in crate::engine) struct Destination {
+pub(crate) struct Destination {
     route: Route,
     heard: Option<ReceivedBytes>,
 }
@@ -105,7 +105,7 @@ enum Route {
 
 impl Destination {
     /// Makes out the way to an engine, and reads its keys if it needs some.
-    pub(in crate::engine) async fn to(endpoint: &Endpoint) -> Result<Self, NotSent> {
+    pub(crate) async fn to(endpoint: &Endpoint) -> Result<Self, NotSent> {
         Ok(Self {
             route: Route::to(endpoint).await?,
             heard: endpoint.heard.clone(),
@@ -121,7 +121,7 @@ impl Destination {
     }
 
     /// Sends one request on a connection of its own, which ends with the answer's body.
-    pub(in crate::engine) async fn send(
+    pub(crate) async fn send(
         self,
         meter: Meter,
         mut request: BollardRequest,
@@ -234,13 +234,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// How many bytes may still be read before something has to come of them.
 #[derive(Debug, Clone)]
-pub(in crate::engine) struct Meter {
+pub(crate) struct Meter {
     left: Arc<AtomicU64>,
     full: u64,
 }
 
 impl Meter {
-    pub(in crate::engine) fn new(full: u64) -> Self {
+    pub(crate) fn new(full: u64) -> Self {
         Self {
             left: Arc::new(AtomicU64::new(full)),
             full,
@@ -296,7 +296,7 @@ impl AsyncWrite for Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::connection::error::CallError;
+    use crate::connection::error::CallError;
 
     /// Each answer was within its bound, and there was always another one: it had a processor for itself.
     #[tokio::test(start_paused = true)]

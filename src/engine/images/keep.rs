@@ -7,11 +7,9 @@ use std::collections::BTreeMap;
 
 use super::{Mark, familiar};
 use crate::{
-    engine::{
-        connection::{error::CallError, responses::Image},
-        pools::{PoolEngine, PoolError},
-    },
+    connection::{error::CallError, responses::Image},
     model::{BlobId, UPLOAD_REGISTRY, registry_of, repository, sha256_of},
+    pools::{PoolEngine, PoolError},
 };
 
 /// The registry in these marks. The domain is reserved by RFC 2606.

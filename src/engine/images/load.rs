@@ -23,11 +23,9 @@ use tokio::sync::Mutex;
 
 use super::Mark;
 use crate::{
-    engine::{
-        connection::{error::CallError, timeouts::Step},
-        pools::{PoolEngine, PoolError},
-    },
+    connection::{error::CallError, timeouts::Step},
     model::{BlobId, UPLOAD_REGISTRY, error_chain},
+    pools::{PoolEngine, PoolError},
 };
 
 const BLOCK: u64 = 512;

@@ -15,11 +15,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::digest_in;
 use crate::{
-    engine::{
-        connection::{error::CallError, responses::Image, timeouts::Step},
-        pools::{PoolEngine, PoolError, RegistryLogin},
-    },
+    connection::{error::CallError, responses::Image, timeouts::Step},
     model::{UPLOAD_REGISTRY, registry_of, repository, sha256_of, text::sanitize},
+    pools::{PoolEngine, PoolError, RegistryLogin},
 };
 
 /// How long a pull may make no progress. The engine keeps the layers that have arrived for the next attempt.

@@ -13,11 +13,9 @@ use super::{
     keep::{KEPT_REGISTRY, former_tag_repository},
 };
 use crate::{
-    engine::{
-        connection::{responses::Image, timeouts::Step},
-        pools::{PoolEngine, PoolError, RegistryLogin},
-    },
+    connection::{responses::Image, timeouts::Step},
     model::{registry_of, repository, sha256_of},
+    pools::{PoolEngine, PoolError, RegistryLogin},
 };
 
 /// The time limit of a registry while a deploy waits. Older clients allow 5 s for the whole request.

@@ -19,10 +19,8 @@ use super::{
     resolve::own_digest,
 };
 use crate::{
-    engine::{
-        PoolEngine, PoolError, RegistryLogin,
-        fake::{Answer, FakeEngine},
-    },
+    PoolEngine, PoolError, RegistryLogin,
+    fake::{Answer, FakeEngine},
     model::BlobId,
 };
 

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::Mark;
 use crate::{
-    engine::pools::{PoolEngine, PoolError},
     model::{BlobId, UPLOAD_REGISTRY, registry_of},
+    pools::{PoolEngine, PoolError},
 };
 
 /// How long an unused uploaded image is kept.
@@ -68,7 +68,7 @@ mod tests {
     use std::ops::RangeInclusive;
 
     use super::*;
-    use crate::engine::fake::FakeEngine;
+    use crate::fake::FakeEngine;
 
     /// Sweeps an engine on which image 0 was pulled, the others were uploaded, and 1 is used. Returns the removed ones.
     async fn sweep(images: RangeInclusive<u8>, kept: &mut UnusedUploads, now: Instant) -> Vec<u8> {

@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::http::{Code, Problem};
+use crate::{Code, Problem};
 
 /// The idle limit of every hop behind the gateway. It exceeds the largest `expose.timeout_seconds`, so the gateway's 504 comes first.
 pub const GATEWAY_IDLE: Duration = Duration::from_secs(3660);
@@ -89,8 +89,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        http::proxy::{Forwarded, PublicRequest, Upstream},
         model::ProxyPeer,
+        proxy::{Forwarded, PublicRequest, Upstream},
     };
 
     /// The seconds until a call fails whose agent reads the request and never responds.

@@ -17,7 +17,7 @@ use super::{
     Relayed, Release, Upstream, deadline,
     rules::{self, Place, after_segments, text},
 };
-use crate::{http::Problem, model::ProxyPeer};
+use crate::{Problem, model::ProxyPeer};
 
 /// Response headers that would speak for the gateway.
 const OF_THE_GATEWAY: &[&str] = &["quorate-", "alt-svc"];

@@ -13,8 +13,9 @@ use axum::{
 use hyper::{body::Body as _, upgrade::OnUpgrade};
 
 use crate::{
-    http::{Code, Problem, request::semantics::sandbox},
+    Code, Problem,
     model::{ProxyPeer, text::is_plain},
+    request::semantics::sandbox,
 };
 
 pub(super) const CALLER: &str = "quorate-caller";
@@ -22,7 +23,7 @@ pub(super) const HOPS: &str = "quorate-hops";
 pub(super) const PREFIX: &str = "x-forwarded-prefix";
 
 /// Headers of a request that hyper takes.
-pub(in crate::http) const HEADERS: usize = 100;
+pub(crate) const HEADERS: usize = 100;
 
 /// How often one call may lead to another.
 const MAX_HOPS: u32 = 8;
@@ -75,12 +76,12 @@ fn invalid(why: impl Into<String>) -> Problem {
 }
 
 /// A header's value of a name, an address or a path. None of them has control characters.
-pub(in crate::http) fn text(text: &str) -> HeaderValue {
+pub(crate) fn text(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
 }
 
 /// The words of a header that is a list, in lower case.
-pub(in crate::http) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
+pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
     let values = headers.get_all(name).into_iter();
     let words = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     words.map(|word| String::from_utf8_lossy(word).trim().to_ascii_lowercase())
@@ -109,7 +110,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) -> bool {
 }
 
 /// The number in a header of ours.
-pub(in crate::http) fn number<T>(
+pub(crate) fn number<T>(
     headers: &HeaderMap,
     name: &str,
     range: RangeInclusive<T>,

@@ -26,10 +26,7 @@ use super::{
     BUFFER, Connection, join,
     rules::{self, text},
 };
-use crate::{
-    http::{Code, Lasting, Problem},
-    model::error_chain,
-};
+use crate::{Code, Lasting, Problem, model::error_chain};
 
 /// Receives the connection after a complete response. It is dropped without a call if the connection cannot be used again, and
 /// in either case only when the call is over.

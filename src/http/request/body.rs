@@ -14,8 +14,10 @@ use tokio::{fs::File, io::AsyncReadExt, time::timeout};
 use tokio_util::io::ReaderStream;
 
 use crate::{
-    http::{Code, Problem, problem::abridge, quota::QuotaPermit},
+    Code, Problem,
     model::{unknown_field, unknown_variant},
+    problem::abridge,
+    quota::QuotaPermit,
 };
 
 /// A body up to this size is parsed or hashed in about a millisecond. Handle a larger one on another thread.
@@ -193,8 +195,8 @@ fn invalid_json(error: &serde_json::Error) -> Problem {
 mod tests {
     use super::*;
     use crate::{
-        http::quota::Quota,
         model::{AgentSpec, Role, TokenId},
+        quota::Quota,
     };
 
     #[test]

@@ -6,7 +6,7 @@ use axum::{extract::Query, http::Uri};
 use data_encoding::BASE64URL_NOPAD;
 
 use crate::{
-    http::{Code, Problem},
+    Code, Problem,
     model::{Scope, Selector, nearest},
 };
 

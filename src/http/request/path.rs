@@ -4,7 +4,7 @@ use std::{fmt::Display, str::FromStr};
 
 use axum::http::Uri;
 
-use crate::http::{Code, Problem};
+use crate::{Code, Problem};
 
 /// The name or id in a path: the piece that follows `prefix`.
 ///

@@ -6,7 +6,7 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
-    http::{Code, Problem},
+    Code, Problem,
     model::{Precondition, Revision},
 };
 

@@ -6,7 +6,7 @@ use axum::{
     response::Response,
 };
 
-use crate::http::{Code, Problem, proxy::Relayed};
+use crate::{Code, Problem, proxy::Relayed};
 
 /// Rejects a request that a proxy in front of this server could interpret differently (RFC 9112, section 3.2).
 ///
@@ -29,7 +29,7 @@ pub fn check_head(request: &Request) -> Result<(), Problem> {
 pub struct StaticFile;
 
 /// Completes the headers of a response.
-pub(in crate::http) fn finish(response: &mut Response) {
+pub(crate) fn finish(response: &mut Response) {
     // axum gives every empty body a length of 0, and a cache would apply that to its stored copy (RFC 9110, section 8.6).
     if matches!(
         response.status(),

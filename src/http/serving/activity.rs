@@ -33,7 +33,7 @@ const LAST_SILENCE: Duration = Duration::from_secs(5);
 
 /// Counts what happens on one connection.
 #[derive(Debug, Default)]
-pub(in crate::http) struct Activity {
+pub(crate) struct Activity {
     /// Times that anything came from the client.
     read: AtomicU64,
     /// Times that anything was sent to it.
@@ -113,7 +113,7 @@ async fn unchanged<T: PartialEq>(limit: Duration, look: impl Fn() -> Option<T>) 
 }
 
 /// A wait for a handler that has a time limit of its own.
-pub(in crate::http) struct Waiting<'a>(&'a Activity);
+pub(crate) struct Waiting<'a>(&'a Activity);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -122,7 +122,7 @@ impl Drop for Waiting<'_> {
 }
 
 /// A request that is under way.
-pub(in crate::http) struct UnderWay(Arc<Activity>);
+pub(crate) struct UnderWay(Arc<Activity>);
 
 impl UnderWay {
     pub fn begin(activity: &Arc<Activity>) -> Self {
@@ -142,7 +142,7 @@ impl Drop for UnderWay {
 }
 
 /// A connection that records when data is transferred.
-pub(in crate::http) struct TrackedConnection<T> {
+pub(crate) struct TrackedConnection<T> {
     stream: T,
     activity: Arc<Activity>,
 }
@@ -202,7 +202,7 @@ impl<T: Write + Unpin> Write for TrackedConnection<T> {
 
 /// Times the heads of HTTP/1 requests. hyper begins to wait for a head as soon as it has answered the request before,
 /// but only what has begun to come can be late.
-pub(in crate::http) struct HeadTimer(pub Arc<Activity>);
+pub(crate) struct HeadTimer(pub Arc<Activity>);
 
 impl Timer for HeadTimer {
     fn sleep(&self, within: Duration) -> Pin<Box<dyn Sleep>> {
@@ -258,7 +258,7 @@ enum Stage {
 }
 
 /// Ends a connection on which nothing happens, and each when the server stops.
-pub(in crate::http) struct Watch {
+pub(crate) struct Watch {
     pub http2: bool,
     pub limits: Limits,
     /// Places for connections.
@@ -337,7 +337,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::http::serving::close_signal::Receiver;
+    use crate::serving::close_signal::Receiver;
 
     /// Watches a connection that made one request and then none, until it is to end. Gives when it was to be told with
     /// the next answer, when it was asked to finish, and when it was cut off.

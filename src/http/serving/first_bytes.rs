@@ -5,7 +5,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::http::{Code, Problem};
+use crate::{Code, Problem};
 
 /// Whether a plain connection begins as only HTTP/2 does (RFC 9113, section 3.4): by prior knowledge, for
 /// there is no ALPN. What is looked at stays in the stream. A client that sends the first three bytes one

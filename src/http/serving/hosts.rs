@@ -8,7 +8,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use axum::http::{header, request::Parts, uri::Authority};
 
-use crate::http::{Code, Problem};
+use crate::{Code, Problem};
 
 /// Names that a server is called by, beside those of this machine itself.
 #[derive(Debug, Clone, Default)]

@@ -34,14 +34,14 @@ pub enum Listener {
 
 /// A connection before its first byte.
 #[derive(Debug)]
-pub(in crate::http) enum Accepted {
+pub(crate) enum Accepted {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
 impl Listener {
     /// The next connection, and where it comes from, which a Unix socket does not tell.
-    pub(in crate::http) async fn accept(&self) -> io::Result<(Accepted, Option<IpAddr>)> {
+    pub(crate) async fn accept(&self) -> io::Result<(Accepted, Option<IpAddr>)> {
         match self {
             Self::Tcp(listener, _) => {
                 let (stream, from) = listener.accept().await?;

@@ -49,7 +49,7 @@ use super::{
     unread,
     write_coalescing::{Gather, Unvectored},
 };
-use crate::http::{proxy::Relayed, request::semantics};
+use crate::{proxy::Relayed, request::semantics};
 
 /// A connection that was let in. Each of its requests has it as an extension.
 pub trait ConnectionGuard: Clone + Send + Sync + 'static {

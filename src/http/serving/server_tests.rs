@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::io::InspectWriter;
 
 use super::*;
-use crate::http::UnixSocket;
+use crate::UnixSocket;
 
 struct Running {
     address: SocketAddr,

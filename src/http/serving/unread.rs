@@ -37,7 +37,7 @@ const THROW_AWAY: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_secs(30);
 
 /// Receives the unread part of a request's body.
-pub(in crate::http) struct BodyRemainder<B>(Option<oneshot::Receiver<B>>);
+pub(crate) struct BodyRemainder<B>(Option<oneshot::Receiver<B>>);
 
 /// A body that is returned to its [`BodyRemainder`] if it is dropped before its end.
 struct ReclaimableBody<B> {

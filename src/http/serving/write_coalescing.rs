@@ -22,7 +22,7 @@ use super::activity::Activity;
 
 /// Lets the requests of one connection run before it.
 #[derive(Debug, Default)]
-pub(in crate::http) struct Gather {
+pub(crate) struct Gather {
     has_yielded: bool,
 }
 
@@ -40,7 +40,7 @@ impl Gather {
 }
 
 /// A stream without vectored writes. Its buffer joins what h2 then writes apart: a larger body, and the frames before it.
-pub(in crate::http) struct Unvectored<T>(BufWriter<T>);
+pub(crate) struct Unvectored<T>(BufWriter<T>);
 
 impl<T: AsyncWrite> Unvectored<T> {
     pub fn new(stream: T) -> Self {

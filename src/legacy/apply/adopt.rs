@@ -4,7 +4,7 @@ use super::{
     Decision, State,
     quota::{MAX_TOKENS, bounded, room},
 };
-use crate::legacy::{
+use crate::{
     command::{ContainerCommand, Kind, Outcome, Rejection},
     model::{Adoption, Container, ContainerState, JoinRole},
 };

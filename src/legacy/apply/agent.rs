@@ -6,7 +6,7 @@ use super::{
     Decision, Index, State,
     quota::{MAX_AGENTS, bounded, room},
 };
-use crate::legacy::{
+use crate::{
     command::{AgentCommand, Kind, Outcome, Placement, Precondition, Rejection},
     model::{Agent, AgentId, AgentReport, AgentSpec, AgentState, Container, ContainerId, Desired, Selector},
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Decision, State, quota::bounded};
-use crate::legacy::{
+use crate::{
     command::{ClusterCommand, Outcome, Precondition, Rejection},
     model::{Container, ContainerState, MassSilence, Revision},
 };

@@ -6,7 +6,7 @@ use super::{
     Decision, State,
     quota::{MAX_TOKENS, room},
 };
-use crate::legacy::{
+use crate::{
     command::{ClusterCommand, Kind, Outcome, Rejection},
     model::{JoinRole, JoinToken, JoinTokenId, Token, TokenId},
 };
@@ -101,7 +101,7 @@ impl State {
             kind: Kind::Token,
             name: id.to_string(),
         })?;
-        let admin = crate::legacy::model::Role::Admin;
+        let admin = crate::model::Role::Admin;
         let others = self
             .tokens
             .values()

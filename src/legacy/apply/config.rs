@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Decision, State};
-use crate::legacy::{
+use crate::{
     command::{ConfigCommand, Kind, Outcome, Precondition, Rejection},
     model::{Config, Name},
 };

@@ -6,7 +6,7 @@ use super::{
     Decision, Placed, State, adopt,
     quota::{MAX_CONTAINERS, bounded, room},
 };
-use crate::legacy::{
+use crate::{
     command::{ContainerCommand, Kind, Outcome, Precondition, Rejection},
     model::{
         Assessment, Capabilities, Container, ContainerId, ContainerState, DisconnectPolicy, HealthStatus,

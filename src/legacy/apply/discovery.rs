@@ -10,7 +10,7 @@ use super::{
     observe::distinct,
     quota::{MAX_CONTAINERS, MAX_TOKENS, bounded, room},
 };
-use crate::legacy::{
+use crate::{
     command::{ContainerCommand, DiscoveryCommand, Kind, Outcome, Rejection},
     model::{
         Container, ContainerId, ContainerState, Finding, FindingKind, Met, Name, Scan, ScanCount, ScanId,

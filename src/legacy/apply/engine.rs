@@ -6,7 +6,7 @@ use super::{
     Decision, State,
     quota::{MAX_ENGINES, bounded, room},
 };
-use crate::legacy::{
+use crate::{
     command::{EngineCommand, Kind, Outcome, Rejection},
     model::{Engine, EngineId, EngineState},
 };

@@ -7,7 +7,7 @@ use super::{
     container::vacant,
     quota::{MAX_CONTAINERS, room},
 };
-use crate::legacy::{
+use crate::{
     command::{Kind, Outcome, Rejection},
     model::{Container, ContainerId, ContainerState, JoinRole, JoinTokenId, Name},
 };

@@ -6,14 +6,14 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Deserialize;
 
 use super::State;
-use crate::legacy::{
+use crate::{
     command::{ClusterCommand, Command, ContainerCommand},
     model::{
         Agent, AgentId, AgentState, Breaker, Container, ContainerId, ContainerState, Engine, EngineId,
         EngineState, Event, EventId, EventType, HealthStatus, Name, Revision, Subject, Timestamp,
     },
 };
-use crate::model::text::sanitize;
+use quorate_model::text::sanitize;
 
 const KEEP_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 const KEEP_AT_MOST: usize = 100_000;

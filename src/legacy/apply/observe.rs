@@ -7,7 +7,7 @@ use super::{
     container::vacant,
     quota::{MAX_CONTAINERS, bounded},
 };
-use crate::legacy::{
+use crate::{
     command::{Kind, Outcome, Rejection},
     model::{Container, ContainerState, EngineId, EngineRef, Found, Labels, Name, ObservedState, Revision},
 };

@@ -1,7 +1,7 @@
 //! Quotas, as `0d13ebb` applied them.
 
 use super::State;
-use crate::legacy::command::Rejection;
+use crate::command::Rejection;
 pub const MAX_AGENTS: usize = 2_000_000;
 pub const MAX_CONTAINERS: usize = 100_000;
 pub const MAX_ENGINES: usize = 1_000;

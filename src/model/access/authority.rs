@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Revision, Timestamp, containers::session::RUNNER_LIFETIME, encoding::named::named};
+use crate::{Revision, Timestamp, containers::session::RUNNER_LIFETIME, encoding::named::named};
 
 /// The CAs of a cluster, by fingerprint. Their keys are the managers' and in no log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

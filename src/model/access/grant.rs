@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     Agent, AgentSpec, HostName, Namespace,
     hub::{AddressPattern, TopicPattern},
     name_prefix,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     Constraints, HostPattern, Name, Revision, SpecError, Timestamp,
     agents::spec_validation::{bounded, rule},
     encoding::{named::named, schema::text_schema},

@@ -5,7 +5,7 @@ use std::fmt;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::model::encoding::named::named;
+use crate::encoding::named::named;
 
 /// The SHA-256 of a public key and its algorithm. It identifies the key's holder across certificate renewals.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

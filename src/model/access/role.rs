@@ -1,6 +1,6 @@
 //! What the holder of an API token may do.
 
-use crate::model::Role;
+use crate::Role;
 
 /// How far a call reaches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

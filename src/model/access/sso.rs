@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Name, NamePattern, NamespaceName, Revision, Role, encoding::named::named};
+use crate::{Name, NamePattern, NamespaceName, Revision, Role, encoding::named::named};
 
 /// The JWTs that a rule accepts, and the access that it gives them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -176,7 +176,7 @@ impl IssuerMetadata {
 
     /// Parses the discovery document of `issuer`.
     pub fn parse(issuer: &str, json: &[u8]) -> Result<Self, String> {
-        use crate::model::text::sanitize;
+        use crate::text::sanitize;
         let metadata: Self = serde_json::from_slice(json).map_err(|error| {
             let error = sanitize(&error.to_string(), 200);
             format!("its discovery document is not valid: {error}")
@@ -193,7 +193,7 @@ impl IssuerMetadata {
 
 /// Parses the URL of `issuer` or of one of its endpoints. Only an issuer on a loopback address may use plain HTTP.
 pub fn issuer_url(issuer: &str, text: &str) -> Result<url::Url, String> {
-    let shown = crate::model::text::sanitize(text, 200);
+    let shown = crate::text::sanitize(text, 200);
     let url = url::Url::parse(text).map_err(|error| format!("`{shown}` is not a URL: {error}"))?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_loopback =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     CallerScope, Labels, Name, NamePattern, Resources, Revision, Scope, SsoIdentity, Timestamp,
     encoding::named::named, primitives::id::typed_id,
 };

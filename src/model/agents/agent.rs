@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     AgentSpec, Generation, JobRuns, NamespaceGrant, PastSpec, Placement, Replica, ReplicaId, Replicas,
     Revision, Rollout, Timestamp, encoding::named::named, primitives::id::typed_id,
 };

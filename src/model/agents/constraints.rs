@@ -5,7 +5,7 @@ use std::{cmp::Ordering, fmt, str::FromStr, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use smol_str::SmolStr;
 
-use crate::model::{LabelError, Selector, encoding::schema::text_schema};
+use crate::{LabelError, Selector, encoding::schema::text_schema};
 
 const MAX_BYTES: usize = 8 * 1024;
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Name, encoding::named::named};
+use crate::{Name, encoding::named::named};
 
 /// An agent that must be ready before the replicas of another one are placed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     AgentSpec, Constraints, Name, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
 };
 

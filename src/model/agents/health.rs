@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::encoding::named::named;
+use crate::encoding::named::named;
 
 /// The kind of a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -58,7 +58,7 @@ pub struct HealthCheck {
 
 named!(HealthCheck, omit & ["command", "port", "path"]);
 
-impl crate::model::AgentSpec {
+impl crate::AgentSpec {
     /// Whether its health check connects to where the gateway does. That needs a runner of version 0.3.
     pub(crate) fn checks_gateway_endpoint(&self) -> bool {
         let check = self.health.as_deref();

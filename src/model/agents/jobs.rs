@@ -1,6 +1,6 @@
 //! The settings that decide whether an interrupted job starts again.
 
-use crate::model::{AgentKind, AgentSpec, RestartPolicy, SpecError};
+use crate::{AgentKind, AgentSpec, RestartPolicy, SpecError};
 
 impl AgentSpec {
     /// Whether the agent runs to completion.
@@ -13,7 +13,7 @@ impl AgentSpec {
         self.restart == RestartPolicy::OnFailure || self.drain_seconds == Some(0) || self.checkpoint.is_some()
     }
 
-    pub(in crate::model) fn check_at_most_once(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_at_most_once(&self) -> Result<(), SpecError> {
         if self.at_most_once && !self.is_job() {
             return Err(SpecError::Rule(
                 "only a job can be `at_most_once`: set `kind` to `job`",

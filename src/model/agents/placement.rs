@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,
 };
@@ -217,7 +217,7 @@ impl Placement {
 
     /// Why the last periodic save of its state directory failed, if it did.
     pub fn save_failure(&self) -> Option<&str> {
-        let (_, why) = self.reason.split_once(crate::model::text::NOT_SAVED)?;
+        let (_, why) = self.reason.split_once(crate::text::NOT_SAVED)?;
         // These reasons contain no output of the agent.
         self.reason.starts_with("running as process").then_some(why)
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Container, ContainerId, EngineId, Name, encoding::named::named};
+use crate::{Container, ContainerId, EngineId, Name, encoding::named::named};
 
 /// Whether an agent runs indefinitely or to completion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -140,7 +140,7 @@ impl<'a> Domain<'a> {
         let known = match by {
             Self::CONTAINER => Some(Self::Container(container.id)),
             "engine" => container.engine.as_ref().map(|place| Self::Engine(place.engine)),
-            crate::model::MACHINE_KEY => container.machine().map(Self::Label),
+            crate::MACHINE_KEY => container.machine().map(Self::Label),
             label => container.labels.get(label).map(Self::Label),
         };
         known.unwrap_or(Self::Unknown)

@@ -7,9 +7,9 @@ use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::SerializeSeq};
 
-use crate::model::Replica;
+use crate::Replica;
 
-/// Replicas in a chunk: the root of [`MAX_REPLICAS`](crate::model::MAX_REPLICAS), about.
+/// Replicas in a chunk: the root of [`MAX_REPLICAS`](crate::MAX_REPLICAS), about.
 const CHUNK: usize = 32;
 
 /// Replicas in the order of their ordinals, which begin with 1. They are written as one list.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{AgentState, Generation, PlacementId, ReplicaId, Revision};
+use crate::{AgentState, Generation, PlacementId, ReplicaId, Revision};
 
 /// What the runner observed of one placement under one epoch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{AgentSpec, Generation, Revision, Timestamp, encoding::named::named};
+use crate::{AgentSpec, Generation, Revision, Timestamp, encoding::named::named};
 
 /// What happens when a rollout fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

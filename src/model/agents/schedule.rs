@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     AgentKind, AgentSpec, SpecError, Timestamp,
     encoding::named::named,
     hub::{MissedPolicy, Recurrence},
@@ -63,7 +63,7 @@ impl Schedule {
 }
 
 impl AgentSpec {
-    pub(in crate::model) fn check_schedule(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_schedule(&self) -> Result<(), SpecError> {
         let Some(schedule) = &self.schedule else {
             return Ok(());
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     Agent, AgentKind, AgentSpec, Desired, SpecError, agents::spec_validation::within, encoding::named::named,
 };
 
@@ -57,7 +57,7 @@ impl AgentSpec {
         })
     }
 
-    pub(in crate::model) fn check_sleep(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_sleep(&self) -> Result<(), SpecError> {
         if self.sleeps() && self.kind == AgentKind::Job {
             return Err(SpecError::Rule(
                 "a job cannot sleep or autoscale: remove `sleep_after` and `autoscale`, or make it a service",

@@ -8,7 +8,7 @@ use utoipa::{
     openapi::{ArrayBuilder, ObjectBuilder, Type},
 };
 
-use crate::model::{
+use crate::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, ContainerSpec,
     Dependency, DisconnectPolicy, Expose, FilesPolicy, Handover, HealthCheck, Injection, InputKey, Labels,
     LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
@@ -218,9 +218,9 @@ pub struct AgentSpec {
     pub sync: Option<bool>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
-    #[serde(default, skip_serializing_if = "crate::model::next::Motto::is_none")]
+    #[serde(default, skip_serializing_if = "crate::next::Motto::is_none")]
     #[schema(ignore)]
-    pub motto: crate::model::cluster::next::Motto,
+    pub motto: crate::cluster::next::Motto,
 }
 
 named!(
@@ -308,7 +308,7 @@ impl AgentSpec {
     pub fn since(&self) -> u16 {
         #[cfg(feature = "planted")]
         if !self.motto.is_none() {
-            return crate::model::cluster::next::SINCE;
+            return crate::cluster::next::SINCE;
         }
         if self.files.is_some() || self.at_most_once || self.sync.is_some() {
             return 4;

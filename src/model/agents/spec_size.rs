@@ -1,6 +1,6 @@
 //! The size that a spec counts against the cluster's quota.
 
-use crate::model::{AgentSpec, Expose};
+use crate::{AgentSpec, Expose};
 
 /// The size that `bundles` adds to [`AgentSpec::bytes`].
 const BUNDLES_BYTES: u64 = 160;

@@ -5,7 +5,7 @@ use std::{
     ops::RangeInclusive,
 };
 
-use crate::model::{
+use crate::{
     AgentSpec, ChangePolicy, CheckKind, Handover, HealthCheck, ImagePolicy, Labels, MAX_IMAGE_PATTERNS,
     MAX_POOL_SIZE, MAX_REPLICAS, OWN_PREFIX, PoolSpec, Resources,
     primitives::{label::check_key, text::is_plain},
@@ -270,10 +270,7 @@ impl ImagePolicy {
 }
 
 /// Checks the path of a mount in a container, and adds it to those that were `seen`.
-pub(in crate::model) fn mount_target<'a>(
-    target: &'a str,
-    seen: &mut BTreeSet<Vec<&'a str>>,
-) -> Result<(), SpecError> {
+pub(crate) fn mount_target<'a>(target: &'a str, seen: &mut BTreeSet<Vec<&'a str>>) -> Result<(), SpecError> {
     line("volumes.target", target)?;
     let parts: Vec<_> = target.split('/').filter(|part| !part.is_empty()).collect();
     rule(
@@ -330,7 +327,7 @@ fn is_user(user: &str) -> bool {
     (1..=MAX_USER).contains(&user.len()) && user.bytes().all(fits)
 }
 
-pub(in crate::model) fn bounded(field: &'static str, size: usize, limit: usize) -> Result<(), SpecError> {
+pub(crate) fn bounded(field: &'static str, size: usize, limit: usize) -> Result<(), SpecError> {
     if size > limit {
         Err(SpecError::TooLarge { field, size, limit })
     } else {
@@ -347,7 +344,7 @@ fn text(field: &'static str, value: &str) -> Result<(), SpecError> {
     }
 }
 
-pub(in crate::model) fn line(field: &'static str, value: &str) -> Result<(), SpecError> {
+pub(crate) fn line(field: &'static str, value: &str) -> Result<(), SpecError> {
     text(field, value)?;
     is_plain(value).then_some(()).ok_or(SpecError::NotPlain(field))
 }
@@ -359,7 +356,7 @@ fn variable(name: &str) -> Result<(), SpecError> {
     Ok(())
 }
 
-pub(in crate::model) fn within(
+pub(crate) fn within(
     field: &'static str,
     value: impl Into<u64>,
     range: RangeInclusive<u64>,
@@ -369,7 +366,7 @@ pub(in crate::model) fn within(
     fits.then_some(()).ok_or(SpecError::Range { field, value, range })
 }
 
-pub(in crate::model) fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
+pub(crate) fn rule(holds: bool, words: &'static str) -> Result<(), SpecError> {
     holds.then_some(()).ok_or(SpecError::Rule(words))
 }
 

@@ -1,6 +1,6 @@
 //! The conditions under which `sync` can keep its promise: nothing that Quorate delivered is forgotten.
 
-use crate::model::{AgentSpec, MountKind};
+use crate::{AgentSpec, MountKind};
 
 impl AgentSpec {
     /// Whether the runner holds the agent's output until its files are saved.

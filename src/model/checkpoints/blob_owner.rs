@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{AgentId, BundleId, Name, Revision, hub::Address};
+use crate::{AgentId, BundleId, Name, Revision, hub::Address};
 
 /// An object whose data is stored in a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Blob, BundleId, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
+use crate::{Blob, BundleId, PlacementId, ProcessSignal, Revision, Timestamp, encoding::named::named};
 
 /// The most bytes that the files of a state directory may take before cluster version 4, or with a runner before version 0.4.
 pub const MAX_STATE_DIR_BYTES: u64 = 1 << 30;
@@ -121,9 +121,9 @@ pub enum RunnerCall {
         /// How many of its bytes the runner has.
         offset: u64,
     },
-    /// Carries the calls of all its agents to the hub, as [`HubFrame`](crate::model::hub::HubFrame)s, for as long as it lasts.
+    /// Carries the calls of all its agents to the hub, as [`HubFrame`](crate::hub::HubFrame)s, for as long as it lasts.
     Hub,
-    /// Carries one request of an agent to another one, after a [`ProxyCall`](crate::model::ProxyCall).
+    /// Carries one request of an agent to another one, after a [`ProxyCall`](crate::ProxyCall).
     Proxy,
     /// Saves the archive of a state directory. A frame with the list of its chunks follows. The manager answers with
     /// [`CallResponse::MissingChunks`], receives those chunks in order, and then answers once more.
@@ -144,7 +144,7 @@ pub enum RunnerCall {
         /// The number of bytes that the runner already has.
         offset: u64,
     },
-    /// Reports the result of a [`Prefetch`](crate::model::Prefetch). The answer is [`CallResponse::Recorded`].
+    /// Reports the result of a [`Prefetch`](crate::Prefetch). The answer is [`CallResponse::Recorded`].
     Prefetched {
         /// The placement that is to be replaced.
         placement: PlacementId,
@@ -158,12 +158,12 @@ pub enum RunnerCall {
         /// The process's placement.
         placement: PlacementId,
         /// Its activity.
-        activity: crate::model::ProcessActivity,
+        activity: crate::ProcessActivity,
     },
     /// Asks what to do with an unsaved state directory that has outlasted its epoch. The answer is [`CallResponse::Directory`].
     CheckDirectory {
         /// The replica that wrote it.
-        replica: crate::model::ReplicaId,
+        replica: crate::ReplicaId,
         /// The epoch under which it was written.
         epoch: Revision,
         /// The version of the checkpoint that it is based on.
@@ -171,7 +171,7 @@ pub enum RunnerCall {
     },
     /// Asks how long a stopping placement may finish its work. The answer is [`CallResponse::Drain`].
     Drain(PlacementId),
-    /// Adds the runner's Docker Engine to the cluster. A frame with its optional [`EngineUrl`](crate::model::EngineUrl) follows. The
+    /// Adds the runner's Docker Engine to the cluster. A frame with its optional [`EngineUrl`](crate::EngineUrl) follows. The
     /// answer is [`CallResponse::Recorded`], or [`CallResponse::Fenced`] if the runner lacks the permission. Without a URL nothing is
     /// added, and a second frame has the runner's name and, if its engine cannot be used, the reason.
     OfferEngine,

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use ring::digest::{Context, SHA256};
 
-use crate::model::{Blob, BlobId};
+use crate::{Blob, BlobId};
 
 /// An incremental SHA-256.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     AgentKind, AgentSpec, Handover, Mount, MountKind, SpecError,
     agents::spec_validation::{bounded, line, rule, within},
     encoding::named::named,
@@ -136,12 +136,12 @@ impl AgentSpec {
     }
 
     /// The part of `files` whose change restarts the process.
-    pub(in crate::model) fn saved_scope(&self) -> Option<[&[String]; 2]> {
+    pub(crate) fn saved_scope(&self) -> Option<[&[String]; 2]> {
         self.files_policy()
             .map(|files| [&files.exclude[..], &files.exclude_volumes[..]])
     }
 
-    pub(in crate::model) fn check_files(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_files(&self) -> Result<(), SpecError> {
         let Some(files) = &self.files else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use utoipa::ToSchema;
 
-use crate::model::{AgentSpec, CheckpointPolicy, Revision, Timestamp, text::sanitize};
+use crate::{AgentSpec, CheckpointPolicy, Revision, Timestamp, text::sanitize};
 
 pub(super) const DEFAULT_KEEP: u32 = 3;
 

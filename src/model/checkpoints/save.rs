@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use super::history::{SaveChoice, SavedFile, rfc_3339};
-use crate::model::{Blob, PlacementId, Revision, Timestamp};
+use crate::{Blob, PlacementId, Revision, Timestamp};
 
 /// The most bytes that the files of a save may take.
 pub const MAX_SAVE_BYTES: u64 = 10 << 30;
@@ -87,7 +87,7 @@ pub struct SaveHeader {
     pub epoch: Revision,
     pub link: SaveLink,
     /// The size of the only segment, which follows the [`SaveAge`]. If absent, the segments are sent as the chunks of
-    /// [`RunnerCall::PutDirectory`](crate::model::RunnerCall::PutDirectory) are.
+    /// [`RunnerCall::PutDirectory`](crate::RunnerCall::PutDirectory) are.
     pub batched: Option<u32>,
     /// The number of changed files that only the periodic comparison found.
     pub missed: u32,

@@ -7,7 +7,7 @@ use std::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{ManagerId, Revision, Timestamp, encoding::named::named};
+use crate::{ManagerId, Revision, Timestamp, encoding::named::named};
 
 /// The delay after the first failure. It doubles up to [`MAX_RETRY_DELAY`].
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     AgentId, ContainerId, EmergencyStopId, EngineId, Name, ObjectKind, PoolId, Revision, Timestamp,
     encoding::schema::text_schema,
     hub::{Address, CLUSTER_TOKEN, MessageKind, OutgoingMessage, PayloadForm, Topic},

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::encoding::named::named;
+use crate::encoding::named::named;
 
 /// A manager's id. Allocated from the log and never given out twice.
 pub type ManagerId = u64;

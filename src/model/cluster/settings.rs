@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Revision, Sealed, encoding::named::named};
+use crate::{Revision, Sealed, encoding::named::named};
 
 /// The setting that says how a runner returns after its certificate has expired: `auto` or `manual`. Apply reads it, so it is not
 /// part of a manager's own configuration.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::encoding::named::named;
+use crate::encoding::named::named;
 
 /// A kind of exported record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

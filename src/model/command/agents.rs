@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Precondition;
-use crate::model::{
+use crate::{
     AgentId, AgentSpec, Constraints, ContainerId, Desired, EmergencyStopId, Generation, Name, PlacementId,
     ProcessActivity, ReplicaId, Revision, Timestamp, hub::Occurrence, session::PlacementReport,
 };

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Stored;
-use crate::model::{BundleId, ContainerId, PlacementId, Revision};
+use crate::{BundleId, ContainerId, PlacementId, Revision};
 
 /// A change of the stored bundles.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

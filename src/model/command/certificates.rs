@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{AcmeChallenge, HostName, IssuedCertificate, OrderFailure, Sealed};
+use crate::{AcmeChallenge, HostName, IssuedCertificate, OrderFailure, Sealed};
 
 /// The progress of the leader's work with the ACME server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

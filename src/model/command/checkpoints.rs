@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Precondition;
-use crate::model::{
+use crate::{
     Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision, Timestamp,
     save::{SaveChoice, SaveLink, Segment},
 };
@@ -128,7 +128,7 @@ pub struct NewSave {
     /// When the directory had this content.
     pub at: Timestamp,
     pub segments: Vec<Segment>,
-    /// See [`Checkpoint::lag_millis`](crate::model::Checkpoint::lag_millis).
+    /// See [`Checkpoint::lag_millis`](crate::Checkpoint::lag_millis).
     pub lag_millis: u32,
 }
 

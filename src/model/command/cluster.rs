@@ -7,8 +7,8 @@ use smol_str::SmolStr;
 
 use super::{AcmeStep, Precondition};
 #[cfg(doc)]
-use crate::model::{Authority, Liveness};
-use crate::model::{
+use crate::{Authority, Liveness};
+use crate::{
     BackupKind, BackupPlan, BackupReport, GatewayPolicy, HostName, JoinToken, JoinTokenId, KeyFingerprint,
     LivenessTimeouts, ManagerId, Name, Revision, Sealed, SettingChange, Token, TokenId,
 };
@@ -162,7 +162,7 @@ pub enum ClusterCommand {
     Backup(BackupCommand),
     /// Does nothing. Only the next version knows it, and writes it once the cluster is finalized at that.
     #[cfg(feature = "planted")]
-    Newer(crate::model::next::Newer),
+    Newer(crate::next::Newer),
 }
 
 /// A change of the record of scheduled backups.

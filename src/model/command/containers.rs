@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Precondition;
-use crate::model::{
+use crate::{
     Capabilities, ContainerId, ContainerState, EngineId, HostInfo, IncarnationClaim, JoinToken, JoinTokenId,
     KeyFingerprint, Labels, ManagerId, Name, ObservedContainer, Resources, Revision,
 };

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::{KeyCommand, Stored};
-use crate::model::{
+use crate::{
     Name, PlacementId, Revision,
     hub::{
         Address, Commit, Disposition, Fetch, HubCaller, HubError, HubResponse, MailboxId, MailboxPolicy,

@@ -1,7 +1,7 @@
 //! Encodes the requests of `model::hub` that also go into the log. The other operations' requests are in `hub::ops`.
 
 use super::HubOp;
-use crate::model::hub::{
+use crate::hub::{
     Fetch, FetchResult, NatsReading,
     request::{HubRequest, Settle, SettleResult},
 };

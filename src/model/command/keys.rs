@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::{Precondition, Stored};
-use crate::model::{
+use crate::{
     AgentId, Name, Timestamp,
     hub::{Extent, Key, Occurrence, StateOwner, StateValue},
 };

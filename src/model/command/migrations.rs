@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Precondition;
-use crate::model::{
+use crate::{
     Constraints, ContainerId, EngineId, MigrationCause, MigrationId, OnDeadline, PlacementId, ReplicaId,
 };
 

@@ -40,8 +40,8 @@ pub use hub::*;
 pub use keys::*;
 pub use migrations::*;
 
-pub use crate::model::Precondition;
-use crate::model::{
+pub use crate::Precondition;
+use crate::{
     AgentId, Checkpoint, ContainerId, EmergencyStopId, EngineId, JoinTokenId, ManagerId, MigrationId,
     ObjectKind, PoolId, Revision, ScanId, Timestamp, TokenId,
 };
@@ -182,9 +182,7 @@ impl Command {
                 | CheckpointCommand::Restore { .. },
             ) => 4,
             Self::Cluster(ClusterCommand::ChangeSettings { changes, .. })
-                if changes
-                    .keys()
-                    .any(|key| key.as_str() == crate::model::READMIT_SETTING) =>
+                if changes.keys().any(|key| key.as_str() == crate::READMIT_SETTING) =>
             {
                 4
             }
@@ -234,7 +232,7 @@ impl Command {
             Self::Hub(HubCommand::PurgeMailbox(_) | HubCommand::Keys(_)) => 2,
             Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| op.needs_v2()) => 2,
             #[cfg(feature = "planted")]
-            Self::Cluster(ClusterCommand::Newer(_)) => crate::model::next::SINCE,
+            Self::Cluster(ClusterCommand::Newer(_)) => crate::next::SINCE,
             _ => 1,
         }
     }

@@ -1,7 +1,7 @@
 //! Preconditions of a write: `If-Match` and `If-None-Match`.
 
 use super::Rejection;
-use crate::model::{Precondition, Revision};
+use crate::{Precondition, Revision};
 
 impl Precondition {
     /// Checks the condition against the object's version now.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::model::{Name, Revision, Timestamp, encoding::named::named};
+use crate::{Name, Revision, Timestamp, encoding::named::named};
 
 /// The largest config value, in bytes.
 pub const MAX_CONFIG_BYTES: usize = 256 * 1024;

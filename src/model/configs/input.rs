@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Name, Revision, Timestamp, encoding::named::named};
+use crate::{Name, Revision, Timestamp, encoding::named::named};
 
 /// The largest secret, in bytes.
 pub const MAX_SECRET_BYTES: usize = 64 * 1024;

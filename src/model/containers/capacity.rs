@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Container, Resources, encoding::named::named};
+use crate::{Container, Resources, encoding::named::named};
 
 /// Limits on a container's capacity that apply regardless of what its runner reports. Zero means no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     Adoption, CapacityBounds, ContainerLabels, Drain, EngineId, HostInfo, IncarnationRecord, JoinTokenId,
     Labels, MACHINE_KEY, ManagerId, Name, Networks, Revision, Timestamp, encoding::named::named,
     primitives::id::typed_id,

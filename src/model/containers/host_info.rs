@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     Isolation, Resources,
     encoding::named::named,
     primitives::text::{is_plain, sanitize},

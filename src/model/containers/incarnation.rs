@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Container, Revision, encoding::named::named};
+use crate::{Container, Revision, encoding::named::named};
 
 /// The proof that a runner process succeeds the previous one. The runner presents it with each session request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

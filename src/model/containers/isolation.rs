@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::encoding::named::named;
+use crate::encoding::named::named;
 
 /// The isolation features in effect for the agents in a container, as reported by its runner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

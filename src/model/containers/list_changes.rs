@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::session::Assignment;
-use crate::model::PlacementId;
+use crate::PlacementId;
 
 /// The changes from one list of placements to the next. Both lists are sorted by placement id.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::{AgentId, PlacementRole, ReplicaId};
+    use crate::{AgentId, PlacementRole, ReplicaId};
 
     fn lists() -> impl Strategy<Value = Vec<Assignment>> {
         let assignment = |(id, run)| Assignment {

@@ -1,6 +1,6 @@
 //! Which features a container's runner has, judged by its version.
 
-use crate::model::Capabilities;
+use crate::Capabilities;
 
 impl Capabilities {
     /// Whether the runner is older than version 0.2, and so has no bundles, state directories or images. A container that has

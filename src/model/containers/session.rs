@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 pub use super::list_changes::ListChanges;
 pub use super::use_counts::UseCounts;
-pub use crate::model::agents::report::PlacementReport;
-use crate::model::{
+pub use crate::agents::report::PlacementReport;
+use crate::{
     AgentId, AgentSpec, BundleId, Capabilities, Checkpoint, ContainerId, ExportReport, FilesPolicy,
     Generation, HostInfo, IncarnationClaim, InputKey, InputValue, KeyFingerprint, Labels, ManagerId, Name,
     PeerInfo, PlacementId, PlacementRole, ReplicaId, Resources, Revision, RunnerTelemetry, Sample,
@@ -28,7 +28,7 @@ pub const PROTOCOL: Versions = Versions::between(11, SAVES_VERSION);
 /// The version that added the calls for incremental saves.
 pub const SAVES_VERSION: u16 = 14;
 
-/// The version that added [`Hello::results`] and [`RunnerCall::CheckAttempt`](crate::model::RunnerCall::CheckAttempt).
+/// The version that added [`Hello::results`] and [`RunnerCall::CheckAttempt`](crate::RunnerCall::CheckAttempt).
 pub const ATTEMPTS_VERSION: u16 = 14;
 
 /// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
@@ -37,7 +37,7 @@ pub const DETACHED_VERSION: u16 = 13;
 /// The version that added [`FromManager::Telemetry`] and [`FromRunner::Exported`].
 pub const TELEMETRY_VERSION: u16 = 13;
 
-/// The version that added [`RunnerCall::Departure`](crate::model::RunnerCall::Departure).
+/// The version that added [`RunnerCall::Departure`](crate::RunnerCall::Departure).
 pub const DEPARTURE_VERSION: u16 = 13;
 
 /// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
@@ -335,7 +335,7 @@ pub enum FromManager {
         manager: String,
     },
     /// Asks the runner to fetch the bundles of a placement's successor, and to report the result with
-    /// [`RunnerCall::Prefetched`](crate::model::RunnerCall::Prefetched). It is sent only to runners of version 0.2 or later.
+    /// [`RunnerCall::Prefetched`](crate::RunnerCall::Prefetched). It is sent only to runners of version 0.2 or later.
     Prefetch {
         /// The placement that is to be replaced. It is part of the next list.
         placement: PlacementId,

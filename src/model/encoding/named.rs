@@ -360,7 +360,7 @@ impl<'de, T, F: FnOnce(Reader<'_>) -> Result<T, NamedError>> Visitor<'de> for Wh
     }
 }
 
-// Makes a struct write its fields with their names in binary formats; see [`mod@crate::model::named`].
+// Makes a struct write its fields with their names in binary formats; see [`mod@crate::named`].
 #[macro_export]
 macro_rules! serialize_by_name {
     ($kind:ident, omit $omit:expr) => {
@@ -369,7 +369,7 @@ macro_rules! serialize_by_name {
                 if to.is_human_readable() {
                     return $kind::serialize(self, to);
                 }
-                let mut writer = $crate::model::named::Writer::new($omit);
+                let mut writer = $crate::named::Writer::new($omit);
                 $kind::serialize(self, &mut writer).map_err(serde::ser::Error::custom)?;
                 writer.finish(to)
             }
@@ -380,9 +380,9 @@ macro_rules! serialize_by_name {
                 if from.is_human_readable() {
                     return $kind::deserialize(from);
                 }
-                from.deserialize_bytes($crate::model::named::Whole(
-                    |reader: $crate::model::named::Reader<'_>| $kind::deserialize(reader),
-                ))
+                from.deserialize_bytes($crate::named::Whole(|reader: $crate::named::Reader<'_>| {
+                    $kind::deserialize(reader)
+                }))
             }
         }
     };

@@ -4,7 +4,7 @@
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, schema::Type};
 
 /// A text that a regular expression matches, if one is given, of at most so many characters.
-pub(in crate::model) fn text(about: &str, pattern: &str, longest: usize) -> RefOr<Schema> {
+pub(crate) fn text(about: &str, pattern: &str, longest: usize) -> RefOr<Schema> {
     let text = ObjectBuilder::new().schema_type(Type::String);
     text.description(Some(about.trim()))
         .pattern((!pattern.is_empty()).then_some(pattern))
@@ -17,11 +17,11 @@ macro_rules! text_schema {
     ($type:ty, $about:expr, $pattern:expr, $longest:expr) => {
         impl utoipa::PartialSchema for $type {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
-                $crate::model::encoding::schema::text($about, $pattern, $longest)
+                $crate::encoding::schema::text($about, $pattern, $longest)
             }
         }
 
         impl utoipa::ToSchema for $type {}
     };
 }
-pub(in crate::model) use text_schema;
+pub(crate) use text_schema;

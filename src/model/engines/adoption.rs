@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{JoinTokenId, encoding::named::named};
+use crate::{JoinTokenId, encoding::named::named};
 
 /// The label of containers that no runner is brought into when it is `false`.
 pub const MAY_ADOPT: &str = "quorate.adopt";

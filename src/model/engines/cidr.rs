@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, str::FromStr};
 use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv6AddrRange};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use crate::model::encoding::schema::text_schema;
+use crate::encoding::schema::text_schema;
 
 /// Why a text is not a network that can be scanned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,9 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
-    Cidr, ContainerId, Name, Revision, Timestamp, encoding::named::named, primitives::id::typed_id,
-};
+use crate::{Cidr, ContainerId, Name, Revision, Timestamp, encoding::named::named, primitives::id::typed_id};
 
 /// Addresses that one scan looks at, at most.
 pub const MAX_SCANNED: u128 = 1 << 16;

@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, path::PathBuf, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     ContainerId, ManagerId, Name, Revision, Timestamp,
     encoding::{named::named, schema::text_schema},
     primitives::{id::typed_id, text::is_plain},

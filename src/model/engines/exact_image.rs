@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     AgentSpec, BlobId, BundleId, Container, PoolSpec, SERVICE_LABEL, SpecError,
     agents::spec_validation::bounded, encoding::named::named,
 };
@@ -144,16 +144,16 @@ impl AgentSpec {
     }
 
     /// The size that the digest and the upload add to [`Self::bytes`].
-    pub(in crate::model) fn exact_image_bytes(&self) -> u64 {
+    pub(crate) fn exact_image_bytes(&self) -> u64 {
         let ids = self.image_upload.iter().flat_map(|upload| upload.ids());
         self.image_digest.as_ref().map_or(0, |_| 96) + 32 * ids.count() as u64
     }
 
-    pub(in crate::model) fn has_exact_image(&self) -> bool {
+    pub(crate) fn has_exact_image(&self) -> bool {
         self.image_digest.is_some() || self.image_upload.is_some()
     }
 
-    pub(in crate::model) fn check_exact_image(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_exact_image(&self) -> Result<(), SpecError> {
         if self.image.is_some() && self.resources.gpus > 0 {
             return Err(SpecError::Rule(
                 "the containers of an `image` get no GPUs: start a container with GPUs and a runner, and remove `image`",

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::pool::is_zero;
-use crate::model::{
+use crate::{
     Container, ContainerSpec, Grant, IMAGE_DIGEST_LABEL, Labels, Name, NetworkName, POOL_LABEL, PoolId,
     PoolSpec, ProjectHome, Resources, Revision, SERVICE_LABEL, SpecError, UploadPolicy,
     encoding::named::named, is_upload_key, registry_of, service_of_key, split_image_key,
@@ -151,7 +151,7 @@ impl ImagePolicy {
         self.grants.contains(&grant) || (grant == Grant::ImageUser && self.as_image_user)
     }
 
-    pub(in crate::model) fn check_logins(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_logins(&self) -> Result<(), SpecError> {
         let is_registry = |host: &String| {
             let is_plain = host
                 .chars()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     BundleId, Grant, MAX_CONTAINER_ENTRIES, NetworkName, SpecError,
     agents::spec_validation::{bounded, line, rule},
     encoding::named::named,
@@ -77,7 +77,7 @@ impl Mount {
 
     /// The project's volume for a path that an agent mounts without a name, or that is a `VOLUME` of its image.
     pub fn unnamed_volume(agent: &str, target: &str) -> Self {
-        let mut hash = crate::model::digest::Digest::default();
+        let mut hash = crate::digest::Digest::default();
         hash.update(target.trim_end_matches('/').as_bytes());
         let name = format!("{agent}-{:.8}", hash.finish().id.to_string());
         Self {

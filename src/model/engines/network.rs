@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use utoipa::ToSchema;
 
-use crate::model::{encoding::schema::text_schema, primitives::text::sanitize};
+use crate::{encoding::schema::text_schema, primitives::text::sanitize};
 
 /// The longest name or id of a network, in bytes.
 const MAX_NAME: usize = 128;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ContainerId, HealthStatus, Labels, Name, Networks, encoding::named::named};
+use crate::{ContainerId, HealthStatus, Labels, Name, Networks, encoding::named::named};
 
 /// The state of a container's process, as reported by its engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{
+use crate::{
     ContainerSpec, EngineId, HostInfo, Labels, Name, NetworkName, Resources, Revision, Timestamp,
     encoding::named::named, primitives::id::typed_id,
 };

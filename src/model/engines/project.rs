@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Mount, Name, encoding::named::named};
+use crate::{Mount, Name, encoding::named::named};
 
 // Stored in logs and snapshots: add new variants at the end.
 /// A permission for the `container` settings of agents.
@@ -89,6 +89,6 @@ pub struct ProjectSite<'a> {
     pub home: Option<&'a ProjectHome>,
     /// The names or [keys](Mount::volume_key) of the volumes that are restored from a save if they are new.
     pub restorable: BTreeSet<String>,
-    /// See [`PoolMember::address`](crate::model::PoolMember::address).
+    /// See [`PoolMember::address`](crate::PoolMember::address).
     pub address: u8,
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::pool::is_zero;
-use crate::model::{
+use crate::{
     AgentKind, AgentSpec, BundleId, Container, Grant, Handover, Mount, Name, NetworkName, PoolSpec,
     SpecError,
     agents::spec_validation::{bounded, line, mount_target, rule, within},
@@ -203,7 +203,7 @@ impl ContainerSpec {
     }
 
     /// Its canonical form, for its size and its hash.
-    pub(in crate::model) fn json(&self) -> Vec<u8> {
+    pub(crate) fn json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
@@ -315,7 +315,7 @@ impl AgentSpec {
             && !self.serves_beside_successor()
     }
 
-    pub(in crate::model) fn check_container(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_container(&self) -> Result<(), SpecError> {
         self.container
             .as_ref()
             .map_or(Ok(()), |container| container.check(self))

@@ -1,6 +1,6 @@
 //! What can go wrong between a request and the log. Unknown is not failed.
 
-use crate::model::{
+use crate::{
     ManagerId, Revision,
     hub::{HubError, HubErrorKind},
 };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::HostName;
-use crate::model::{Name, Timestamp, encoding::named::named};
+use crate::HostName;
+use crate::{Name, Timestamp, encoding::named::named};
 
 /// The maximum number of hosts that have a certificate or an order.
 pub const MAX_CERTIFICATES: usize = 1000;

@@ -4,7 +4,7 @@ use std::{borrow::Borrow, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::encoding::schema::text_schema;
+use crate::encoding::schema::text_schema;
 
 const MAX: usize = 253;
 

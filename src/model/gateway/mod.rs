@@ -16,7 +16,7 @@ pub use self::{
     hosts::{HostError, HostName, HostPattern},
     signature::{SignatureScheme, WebhookSignature},
 };
-use crate::model::{
+use crate::{
     AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, Revision, SpecError, encoding::named::named,
     hub::AddressPattern,
 };
@@ -142,7 +142,7 @@ impl Expose {
     }
 
     /// Whether it uses a field or a value that cluster version 3 introduced.
-    pub(in crate::model) fn needs_v3(&self) -> bool {
+    pub(crate) fn needs_v3(&self) -> bool {
         self.timeout_seconds.is_some()
             || self.affinity.is_some()
             || self.adds_prefix.is_some()
@@ -152,7 +152,7 @@ impl Expose {
     }
 
     /// The size that it adds to [`AgentSpec::bytes`].
-    pub(in crate::model) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let texts = self.origins.iter().map(String::as_str);
         let texts = texts.chain(self.hosts.iter().map(HostName::as_str));
         256 + texts.map(|one| 24 + one.len() as u64).sum::<u64>()
@@ -234,7 +234,7 @@ impl AgentSpec {
                 .any(|(_, input)| input.on_change() == ChangePolicy::Signal)
     }
 
-    pub(in crate::model) fn check_expose(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_expose(&self) -> Result<(), SpecError> {
         let Some(expose) = &self.expose else { return Ok(()) };
         let is_webhook = expose.protocol == ExposeProtocol::Webhook;
         let rules = [

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use super::{InvalidKey, Key, Topic, TopicError, as_text, shortened};
-use crate::model::{MAX_REPLICAS, Name, NameError, encoding::schema::text_schema};
+use crate::{MAX_REPLICAS, Name, NameError, encoding::schema::text_schema};
 
 /// Where a message is sent. Names are looked up when it is accepted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use super::{
     Address, Commit, CommitResult, Key, MAX_BATCH, MAX_PAYLOAD_BYTES, MAX_SUBSCRIPTIONS, MAX_TTL_SECONDS,
     Message, OutgoingMessage, OwnerSnapshot, PartialOutput, TopicPattern, is_transient,
 };
-use crate::model::{AgentId, ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::sanitize};
+use crate::{AgentId, ContainerId, Name, PlacementId, Revision, TokenId, primitives::text::sanitize};
 
 /// The largest [`HubFrame`], and the largest answer to one, in bytes.
 pub const MAX_HUB_FRAME_BYTES: usize = MAX_PAYLOAD_BYTES + (4 << 20);

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{Address, Message, Sender};
-use crate::model::{AgentId, Name, ReplicaId, Timestamp, encoding::named::named};
+use crate::{AgentId, Name, ReplicaId, Timestamp, encoding::named::named};
 
 /// A healthy leader commits the end of a deadline at once. One that is committed this much later has passed during an outage.
 pub const OUTAGE_DELAY: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{Address, Key, MailboxId, TimerFiring, VersionedState, is_default};
-use crate::model::{AgentId, Blob, BlobId, ReplicaId, Timestamp, TokenId, encoding::named::named};
+use crate::{AgentId, Blob, BlobId, ReplicaId, Timestamp, TokenId, encoding::named::named};
 
 /// A larger payload is kept as a blob, and no transient message has one.
 pub const MAX_INLINE_BYTES: usize = 64 << 10;

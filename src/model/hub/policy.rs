@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Address, CLUSTER_TOKEN, Key, TopicPattern, as_text, shortened};
-use crate::model::{
+use crate::{
     AgentSpec, Name, NamePattern, SpecError,
     agents::spec_validation,
     encoding::{named::named, schema::text_schema},
@@ -194,13 +194,13 @@ impl AgentSpec {
     }
 
     /// Whether it uses a field or an address pattern that came with keys.
-    pub(in crate::model) fn mentions_keys(&self) -> bool {
+    pub(crate) fn mentions_keys(&self) -> bool {
         let mut allowed = self.allow.iter().flat_map(|allow| &allow.send);
         self.keyed || self.keys.is_some() || allowed.any(|one| matches!(one, AddressPattern::Keys(..)))
     }
 
     /// About how many bytes of memory its subscriptions and its `allow` take.
-    pub(in crate::model) fn hub_bytes(&self) -> u64 {
+    pub(crate) fn hub_bytes(&self) -> u64 {
         let lists = self
             .allow
             .iter()
@@ -208,7 +208,7 @@ impl AgentSpec {
         (lists.sum::<usize>() + self.subscribe.len()) as u64 * 320
     }
 
-    pub(in crate::model) fn check_hub(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_hub(&self) -> Result<(), SpecError> {
         spec_validation::bounded("subscribe", self.subscribe.len(), MAX_SUBSCRIPTIONS)?;
         if let Some(allow) = &self.allow {
             spec_validation::bounded("allow.send", allow.send.len(), MAX_SUBSCRIPTIONS)?;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::DEFAULT_TTL_SECONDS;
-use crate::model::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
+use crate::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
 
 /// The retry schedule. A message becomes a dead letter when both its time here and `mailbox.max_attempts` are used up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,7 +49,7 @@ impl RetryPolicy {
 }
 
 impl AgentSpec {
-    pub(in crate::model) fn check_retry(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_retry(&self) -> Result<(), SpecError> {
         let Some(retry) = &self.retry else { return Ok(()) };
         let week = u64::from(DEFAULT_TTL_SECONDS);
         within("retry.first_delay_seconds", retry.first_delay_seconds, 1..=86_400)?;

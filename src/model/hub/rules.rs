@@ -6,7 +6,7 @@ use super::{
     Address, HubError, HubErrorKind, MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, MAX_TTL_SECONDS, MessageKind,
     MessagePriority, OutgoingMessage, PayloadForm,
 };
-use crate::model::primitives::text::is_plain;
+use crate::primitives::text::is_plain;
 
 const MAX_ID_BYTES: usize = 128;
 const MAX_HEADERS: usize = 32;

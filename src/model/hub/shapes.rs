@@ -13,7 +13,7 @@ use super::{
     Address, Delivery, HubError, HubErrorKind, MessageKind, MessagePriority, OutgoingMessage, PayloadForm,
     SendAck, TimerFiring, TopicPattern, is_default,
 };
-use crate::model::Timestamp;
+use crate::Timestamp;
 
 /// A message to send. Set at most one of `text`, `json` and `base64` as its payload.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use smol_str::SmolStr;
 
 use super::{as_text, shortened};
-use crate::model::encoding::schema::text_schema;
+use crate::encoding::schema::text_schema;
 
 /// Tokens of a topic at most. Finding its subscribers takes up to two to the power of this many steps.
 const MAX_TOKENS: usize = 8;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Revision, Timestamp, encoding::named::named};
+use crate::{Revision, Timestamp, encoding::named::named};
 
 /// The state of the circuit breaker.
 ///

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Revision, encoding::named::named};
+use crate::{Revision, encoding::named::named};
 
 /// How long a runner may miss heartbeats before each consequence. All but `self_stop` are measured on the leader's
 /// monotonic clock.

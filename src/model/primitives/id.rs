@@ -30,7 +30,7 @@ fn decode(text: &str) -> Option<u64> {
 }
 
 /// As the text of an id of this kind.
-pub(in crate::model) fn parse(text: &str, prefix: &'static str, kind: &'static str) -> Result<u64, IdError> {
+pub(crate) fn parse(text: &str, prefix: &'static str, kind: &'static str) -> Result<u64, IdError> {
     let rest = text.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('-'));
     rest.and_then(decode).ok_or_else(|| IdError {
         text: text.chars().take(64).collect(),
@@ -39,7 +39,7 @@ pub(in crate::model) fn parse(text: &str, prefix: &'static str, kind: &'static s
     })
 }
 
-pub(in crate::model) fn show(raw: u64, prefix: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+pub(crate) fn show(raw: u64, prefix: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write!(f, "{prefix}-{}", encode(raw))
 }
 
@@ -52,7 +52,7 @@ macro_rules! typed_id {
 
         impl std::fmt::Display for $type {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                $crate::model::primitives::id::show(self.0, $prefix, f)
+                $crate::primitives::id::show(self.0, $prefix, f)
             }
         }
 
@@ -63,10 +63,10 @@ macro_rules! typed_id {
         }
 
         impl std::str::FromStr for $type {
-            type Err = $crate::model::IdError;
+            type Err = $crate::IdError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                $crate::model::primitives::id::parse(text, $prefix, $kind).map(Self)
+                $crate::primitives::id::parse(text, $prefix, $kind).map(Self)
             }
         }
 
@@ -86,16 +86,16 @@ macro_rules! typed_id {
             }
         }
 
-        $crate::model::encoding::schema::text_schema!(
+        $crate::encoding::schema::text_schema!(
             $type, concat!($($doc),*), concat!("^", $prefix, "-[a-z2-7]{12}[acegikmoqsuwy246]$"), 15
         );
     };
 }
-pub(in crate::model) use typed_id;
+pub(crate) use typed_id;
 
 #[cfg(test)]
 mod tests {
-    use crate::model::AgentId;
+    use crate::AgentId;
 
     #[test]
     fn ids_survive_text_and_bytes() {

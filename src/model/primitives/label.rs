@@ -60,7 +60,7 @@ pub(super) fn shorten(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-pub(in crate::model) fn check_key(key: &str) -> Result<(), LabelError> {
+pub(crate) fn check_key(key: &str) -> Result<(), LabelError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'/');
     if key.is_empty() || key.len() > MAX_KEY || !key.bytes().all(allowed) {
         return Err(LabelError::Key(shorten(key)));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::model::{Selector, primitives::selector::MAX_SELECTOR};
+use crate::{Selector, primitives::selector::MAX_SELECTOR};
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::new(

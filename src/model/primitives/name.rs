@@ -5,7 +5,7 @@ use std::{borrow::Borrow, fmt, ops::Deref, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use smol_str::SmolStr;
 
-use crate::model::encoding::schema::text_schema;
+use crate::encoding::schema::text_schema;
 
 const MAX: usize = 63;
 

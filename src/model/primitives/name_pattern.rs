@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use smol_str::SmolStr;
 
-use crate::model::{Name, encoding::schema::text_schema};
+use crate::{Name, encoding::schema::text_schema};
 
 const MAX: usize = 63;
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use super::output_start::OutputStart;
-use crate::model::{PlacementId, ReplicaId, Timestamp};
+use crate::{PlacementId, ReplicaId, Timestamp};
 
 /// The largest frame of a stream of logs or of an exec, in bytes.
 pub const MAX_STREAM_FRAME_BYTES: usize = 128 << 10;

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::model::{OutputLine, OutputQuery, OutputSource};
+use crate::{OutputLine, OutputQuery, OutputSource};
 
 #[derive(Debug, Default)]
 pub struct OutputStart {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
+use crate::{
     Name, PlacementId, Revision,
     hub::{HubError, ProcessIdentity},
 };

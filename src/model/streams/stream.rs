@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ContainerId, OutputQuery, PlacementId, ProxyTarget};
+use crate::{ContainerId, OutputQuery, PlacementId, ProxyTarget};
 
 /// What a runner does with a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamService {
     /// Sends back what comes: measures the way to a container.
     Echo,
-    /// Answers each [`OutputPull`](crate::model::OutputPull) with the next lines of a placement's log.
+    /// Answers each [`OutputPull`](crate::OutputPull) with the next lines of a placement's log.
     Logs(OutputQuery),
     /// Runs a command as the agent of a placement runs, or else as the runner's user.
     Exec(Option<PlacementId>),

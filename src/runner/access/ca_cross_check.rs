@@ -18,8 +18,8 @@ use tokio::{
 };
 
 use crate::{
+    connection::{link::dial, pace::WRITE},
     model::KeyFingerprint,
-    runner::connection::{link::dial, pace::WRITE},
     security::{self, Fingerprint, PeerIdentity, Trust},
 };
 
@@ -34,7 +34,7 @@ type Shown = (KeyFingerprint, Fingerprint);
 
 /// The managers and TLS settings for checking the trusted CA.
 #[derive(Clone)]
-pub(in crate::runner) struct CaCrossCheck {
+pub(crate) struct CaCrossCheck {
     /// The address of the runner's current manager.
     pub own: String,
     /// The addresses of all managers that the runner knew before the current manager sent its list.
@@ -61,7 +61,7 @@ impl CaCrossCheck {
 
     /// Whether a CA is the one that is trusted, or may be: the runner's own manager, which gives it, has to have it itself,
     /// and not be outvoted with it.
-    pub(in crate::runner) async fn trusts(&self, given: &Trust) -> bool {
+    pub(crate) async fn trusts(&self, given: &Trust) -> bool {
         let given = given.fingerprint();
         if given == self.trusted {
             return true;

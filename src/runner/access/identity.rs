@@ -10,8 +10,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    connection::pace::Tour,
     model::ContainerId,
-    runner::connection::pace::Tour,
     security::{
         Leaf, RUNNER_LIFETIME, SecurityError, Trust,
         files::{self, Access},
@@ -36,7 +36,7 @@ struct IdentityFile {
 
 /// A usable identity.
 #[derive(Debug)]
-pub(in crate::runner) struct Identity {
+pub(crate) struct Identity {
     pub container: ContainerId,
     pub trust: Trust,
     pub leaf: Leaf,
@@ -51,7 +51,7 @@ impl Identity {
     ///
     /// # Errors
     /// When the certificate is not this container's or not the key's, or the file can't be written.
-    pub(in crate::runner) fn keep(
+    pub(crate) fn keep(
         dir: &Path,
         container: ContainerId,
         ca: &str,
@@ -77,7 +77,7 @@ impl Identity {
     ///
     /// # Errors
     /// When the file is there and not usable.
-    pub(in crate::runner) fn load(dir: &Path) -> Result<Option<Self>, SecurityError> {
+    pub(crate) fn load(dir: &Path) -> Result<Option<Self>, SecurityError> {
         let path = dir.join(FILE);
         if !path.exists() {
             return Ok(None);
@@ -99,7 +99,7 @@ impl Identity {
     ///
     /// # Errors
     /// When the file can't be removed.
-    pub(in crate::runner) fn forget(dir: &Path) -> Result<(), SecurityError> {
+    pub(crate) fn forget(dir: &Path) -> Result<(), SecurityError> {
         let path = dir.join(FILE);
         fs::remove_file(&path).map_err(|source| SecurityError::Write { path, source })
     }
@@ -128,12 +128,12 @@ impl Identity {
     }
 
     /// Whether managers no longer take the certificate.
-    pub(in crate::runner) fn expired(&self) -> bool {
+    pub(crate) fn expired(&self) -> bool {
         self.not_after <= SystemTime::now()
     }
 
     /// How long until the next certificate is to be asked for.
-    pub(in crate::runner) fn renew_in(&self) -> Duration {
+    pub(crate) fn renew_in(&self) -> Duration {
         self.renew_at
             .duration_since(SystemTime::now())
             .unwrap_or_default()
@@ -142,13 +142,13 @@ impl Identity {
 
 /// The managers of a [`Tour`], kept for the next start.
 #[derive(Debug)]
-pub(in crate::runner) struct Managers {
+pub(crate) struct Managers {
     file: PathBuf,
     tour: Tour,
 }
 
 impl Managers {
-    pub(in crate::runner) fn load(dir: &Path, configured: Vec<String>) -> Self {
+    pub(crate) fn load(dir: &Path, configured: Vec<String>) -> Self {
         let file = dir.join("managers.json");
         // A file that can't be read costs nothing: it is written again by the next session.
         let told = files::read(&file)
@@ -160,7 +160,7 @@ impl Managers {
     }
 
     /// Takes and keeps what a manager told of all of them.
-    pub(in crate::runner) fn learn(&mut self, told: Vec<String>) {
+    pub(crate) fn learn(&mut self, told: Vec<String>) {
         if self.tour.learn(told)
             && let Ok(text) = serde_json::to_vec(self.tour.all())
             && let Err(error) = files::write(&self.file, &text, Access::Public)
@@ -170,32 +170,32 @@ impl Managers {
     }
 
     /// The one to use.
-    pub(in crate::runner) fn current(&self) -> &str {
+    pub(crate) fn current(&self) -> &str {
         self.tour.current()
     }
 
     /// All that are known.
-    pub(in crate::runner) fn all(&self) -> &[String] {
+    pub(crate) fn all(&self) -> &[String] {
         self.tour.all()
     }
 
     /// Whether none is known.
-    pub(in crate::runner) fn are_none(&self) -> bool {
+    pub(crate) fn are_none(&self) -> bool {
         self.tour.all().is_empty()
     }
 
     /// Goes on with this one, if it is known.
-    pub(in crate::runner) fn turn_to(&mut self, address: &str) {
+    pub(crate) fn turn_to(&mut self, address: &str) {
         self.tour.turn_to(address);
     }
 
     /// As [`Tour::opened`].
-    pub(in crate::runner) fn opened(&mut self) {
+    pub(crate) fn opened(&mut self) {
         self.tour.opened();
     }
 
     /// As [`Tour::failed`].
-    pub(in crate::runner) fn failed(&mut self, after: Duration) -> Option<Duration> {
+    pub(crate) fn failed(&mut self, after: Duration) -> Option<Duration> {
         self.tour.failed(after)
     }
 }

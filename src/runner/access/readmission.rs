@@ -8,12 +8,14 @@
 
 use super::{ca_cross_check::CaCrossCheck, identity::Identity, token::join_token};
 use crate::{
+    Runner, RunnerError,
     config::RunnerConfig,
+    connection::link::Link,
+    error::SessionError,
     model::{
         error_chain,
         session::{FromManager, FromRunner, spoken},
     },
-    runner::{Runner, RunnerError, connection::link::Link, error::SessionError},
     security::{self, JoinToken, Trust},
     wire::WireError,
 };
@@ -25,7 +27,7 @@ fn is_reset(error: &SessionError) -> bool {
 
 impl Runner {
     /// Joins, or replaces the expired identity `ended`. The outer error is permanent.
-    pub(in crate::runner) async fn come_in(
+    pub(crate) async fn come_in(
         &mut self,
         config: &RunnerConfig,
         ended: Option<Identity>,
@@ -71,7 +73,7 @@ impl Runner {
 
     /// A runner that a manager has just brought in has a token of its own time. If the managers no longer
     /// want what an earlier one kept here, its container removed say, it joins as somebody new, once.
-    pub(in crate::runner) fn may_join_anew(&mut self, config: &RunnerConfig) -> Result<bool, RunnerError> {
+    pub(crate) fn may_join_anew(&mut self, config: &RunnerConfig) -> Result<bool, RunnerError> {
         let may = config.adopted.is_some() && config.has_join_token() && !self.anew;
         let refused = self.identity.take_if(|_| may);
         if refused.is_none() {
@@ -86,11 +88,7 @@ impl Runner {
     /// Joins a cluster that was restored from an older backup, if the token is for its CA. A restore always replaces the CA.
     ///
     /// A token for an earlier CA of its own cluster is never used, because a removed manager still has that CA's key.
-    pub(in crate::runner) async fn rejoin(
-        &mut self,
-        config: &RunnerConfig,
-        known: &Identity,
-    ) -> Option<Identity> {
+    pub(crate) async fn rejoin(&mut self, config: &RunnerConfig, known: &Identity) -> Option<Identity> {
         let token = join_token(config)
             .ok()
             .filter(|token| !known.leaf.descends_from(token.ca()))?;

@@ -8,8 +8,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::ca_cross_check::CaCrossCheck;
 use crate::{
+    error::SessionError,
     model::ContainerId,
-    runner::error::SessionError,
     security::{KeyRequest, Trust},
     task::spawn_boxed,
 };
@@ -21,14 +21,14 @@ const AGAIN: Duration = Duration::from_secs(60);
 const SOON: Range<Duration> = Duration::from_secs(6)..Duration::from_secs(20);
 
 /// A certificate that has come.
-pub(in crate::runner) struct Issued {
+pub(crate) struct Issued {
     pub container: ContainerId,
     pub ca: Trust,
     pub chain: String,
 }
 
 /// What there is to do.
-pub(in crate::runner) enum Due {
+pub(crate) enum Due {
     /// To ask for a certificate.
     Renewal,
     /// To keep one.
@@ -38,7 +38,7 @@ pub(in crate::runner) enum Due {
 }
 
 /// What a session knows of its runner's certificate.
-pub(in crate::runner) struct Renewal {
+pub(crate) struct Renewal {
     /// What a new one is asked for with: it is for the same key.
     pub request: KeyRequest,
     at: Instant,
@@ -51,7 +51,7 @@ pub(in crate::runner) struct Renewal {
 }
 
 impl Renewal {
-    pub(in crate::runner) fn new(request: KeyRequest, at: Instant, opinion: CaCrossCheck) -> Self {
+    pub(crate) fn new(request: KeyRequest, at: Instant, opinion: CaCrossCheck) -> Self {
         Self {
             request,
             at,
@@ -63,7 +63,7 @@ impl Renewal {
     }
 
     /// Waits until there is something to do. Whoever stops to wait misses nothing.
-    pub(in crate::runner) async fn due(&mut self) -> Due {
+    pub(crate) async fn due(&mut self) -> Due {
         loop {
             let is_trusted = tokio::select! {
                 () = sleep_until(self.at) => return Due::Renewal,
@@ -80,30 +80,26 @@ impl Renewal {
     }
 
     /// One is asked for now; gives when the next one is to be if nothing comes of it.
-    pub(in crate::runner) fn ask(&mut self) -> Instant {
+    pub(crate) fn ask(&mut self) -> Instant {
         self.at = Instant::now() + AGAIN;
         self.asked = true;
         self.at
     }
 
     /// The manager wants it to be done soon.
-    pub(in crate::runner) fn hurry(&mut self) {
+    pub(crate) fn hurry(&mut self) {
         self.at = self.at.min(Instant::now() + rand::random_range(SOON));
     }
 
     /// One is kept, and the next one is due at `next`.
-    pub(in crate::runner) fn kept(&mut self, next: Instant, ca: &Trust, tls: Arc<ClientConfig>) {
+    pub(crate) fn kept(&mut self, next: Instant, ca: &Trust, tls: Arc<ClientConfig>) {
         self.at = next;
         (self.opinion.trusted, self.opinion.tls) = (ca.fingerprint(), tls);
         self.against = AbortOnDropHandle::new(spawn_boxed(self.opinion.clone().against()));
     }
 
     /// One has come. Whether to keep it is known a little later.
-    pub(in crate::runner) fn issued(
-        &mut self,
-        container: ContainerId,
-        chain: String,
-    ) -> Result<(), SessionError> {
+    pub(crate) fn issued(&mut self, container: ContainerId, chain: String) -> Result<(), SessionError> {
         if !std::mem::take(&mut self.asked) {
             return Err(SessionError::Unexpected("a certificate that was not requested"));
         }

@@ -6,8 +6,8 @@
 use std::fs;
 
 use crate::{
+    RunnerError,
     config::RunnerConfig,
-    runner::RunnerError,
     security::{JoinToken, files},
 };
 
@@ -15,7 +15,7 @@ use crate::{
 ///
 /// # Errors
 /// When there is none, or it is not usable.
-pub(in crate::runner) fn join_token(config: &RunnerConfig) -> Result<JoinToken, RunnerError> {
+pub(crate) fn join_token(config: &RunnerConfig) -> Result<JoinToken, RunnerError> {
     let key = if config.join_token.is_some() {
         "join_token"
     } else {
@@ -31,7 +31,7 @@ pub(in crate::runner) fn join_token(config: &RunnerConfig) -> Result<JoinToken, 
 
 /// Forgets a token that this runner needs no more, and removes the file that was given to it alone: one in its own
 /// directory.
-pub(in crate::runner) fn forget(config: &mut RunnerConfig) {
+pub(crate) fn forget(config: &mut RunnerConfig) {
     config.join_token = None;
     let own = config
         .join_token_file

@@ -12,8 +12,9 @@ use tokio::{
 
 use super::placement::DesiredPlacement;
 use crate::{
+    checkpoints::transfer::hear,
     model::{CallResponse, PlacementId, ProcessActivity, RunnerCall},
-    runner::{checkpoints::transfer::hear, streams::uplink::Uplink},
+    streams::uplink::Uplink,
 };
 
 /// The time between two measurements.
@@ -45,10 +46,10 @@ struct Counts {
 
 /// The activity of one process. Clones share it.
 #[derive(Clone)]
-pub(in crate::runner) struct ActivityMeter(watch::Sender<Counts>);
+pub(crate) struct ActivityMeter(watch::Sender<Counts>);
 
 /// A call in flight, until it is dropped.
-pub(in crate::runner) struct InFlight(ActivityMeter, fn(&mut Counts) -> &mut u32);
+pub(crate) struct InFlight(ActivityMeter, fn(&mut Counts) -> &mut u32);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -57,7 +58,7 @@ impl Drop for InFlight {
 }
 
 impl ActivityMeter {
-    pub(in crate::runner) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let now = Instant::now();
         Self(watch::Sender::new(Counts {
             incoming: 0,
@@ -84,12 +85,12 @@ impl ActivityMeter {
     }
 
     /// Records that the process has received or settled messages.
-    pub(in crate::runner) fn touch(&self) {
+    pub(crate) fn touch(&self) {
         self.record(|_| {});
     }
 
     /// Records that the process has asked for messages. Waiting for them is no activity.
-    pub(in crate::runner) fn note_receiver(&self) {
+    pub(crate) fn note_receiver(&self) {
         self.0.send_if_modified(|counts| {
             counts.receives = true;
             false
@@ -105,19 +106,19 @@ impl ActivityMeter {
     }
 
     /// Records a busy notice.
-    pub(in crate::runner) fn busy_until(&self, until: Instant) {
+    pub(crate) fn busy_until(&self, until: Instant) {
         self.record(|counts| counts.busy_until = until);
     }
 
     /// Counts a call to the process. Returns `None` if it is draining, unless the call `is_finishing` earlier work.
-    pub(in crate::runner) fn incoming(&self, is_finishing: bool) -> Option<InFlight> {
+    pub(crate) fn incoming(&self, is_finishing: bool) -> Option<InFlight> {
         let call = self.begin(|counts| &mut counts.incoming);
         let is_draining = self.0.borrow().draining;
         (!is_draining || is_finishing).then_some(call)
     }
 
     /// Counts a call by the process.
-    pub(in crate::runner) fn outgoing(&self) -> InFlight {
+    pub(crate) fn outgoing(&self) -> InFlight {
         self.begin(|counts| &mut counts.outgoing)
     }
 
@@ -126,7 +127,7 @@ impl ActivityMeter {
     }
 
     /// Refuses new calls, and waits for those in flight.
-    pub(in crate::runner) async fn drain(&self) {
+    pub(crate) async fn drain(&self) {
         self.refuse_calls();
         // This meter is the sender, so the channel cannot close.
         let _ = self.0.subscribe().wait_for(|counts| counts.incoming == 0).await;
@@ -191,7 +192,7 @@ fn differs(old: ProcessActivity, new: ProcessActivity) -> bool {
     (old.busy, old.idle) != (new.busy, new.idle) || old.calls.abs_diff(new.calls) > old.calls / 8
 }
 
-pub(in crate::runner) async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
+pub(crate) async fn submit(uplink: &Uplink, call: &RunnerCall) -> Option<CallResponse> {
     let (mut stream, _place) = uplink.call(call).await.ok()?;
     hear(&mut stream).await.ok()
 }

@@ -12,30 +12,28 @@ use tokio_util::sync::CancellationToken;
 
 use super::dirs::Dirs;
 use crate::{
+    blocking,
+    bundles::cache::{BUNDLES_DIR, BundleCache},
+    checkpoints::store::StateStore,
     config::RunnerConfig,
+    connection::reports::Reports,
+    containers::{host_info, incarnation},
+    hub::link::HubLink,
+    isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb},
+    liveness::lease::Lease,
     model::{ContainerId, EngineUrl, PlacementId, Resources},
-    runner::{
-        blocking,
-        bundles::cache::{BUNDLES_DIR, BundleCache},
-        checkpoints::store::StateStore,
-        connection::reports::Reports,
-        containers::{host_info, incarnation},
-        hub::link::HubLink,
-        isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb},
-        liveness::lease::Lease,
-        process::{
-            handle::{Launch, Spawner},
-            output::{ChangeMarker, OutputExport, TailUploader},
-            program::Inherited,
-            stray::{self, Mark},
-        },
-        saves::SaveServices,
-        streams::{proxy::Proxy, uplink::Uplink},
+    process::{
+        handle::{Launch, Spawner},
+        output::{ChangeMarker, OutputExport, TailUploader},
+        program::Inherited,
+        stray::{self, Mark},
     },
+    saves::SaveServices,
+    streams::{proxy::Proxy, uplink::Uplink},
 };
 
 /// The services that all placements of a runner share. They live as long as the runner.
-pub(in crate::runner) struct RunnerServices {
+pub(crate) struct RunnerServices {
     pub dirs: Dirs,
     pub state: Arc<StateStore>,
     pub saves: SaveServices,
@@ -66,7 +64,7 @@ pub(in crate::runner) struct RunnerServices {
 }
 
 /// An agent's running process.
-pub(in crate::runner) struct Launched {
+pub(crate) struct Launched {
     /// Its settings, for commands that run alongside it.
     pub launch: Arc<Launch>,
     /// The process id of its shim.
@@ -75,7 +73,7 @@ pub(in crate::runner) struct Launched {
 
 impl RunnerServices {
     /// Finds out what there is. `lock` is that on the data directory, and `shim` the `quorate` binary. Blocks.
-    pub(in crate::runner) fn new(
+    pub(crate) fn new(
         config: &RunnerConfig,
         data: &Path,
         shim: PathBuf,
@@ -116,7 +114,7 @@ impl RunnerServices {
 
     /// Ends what an earlier start of this runner left, but for the shims that were taken up. A shim may have been killed
     /// with its runner, and a copy that nobody supervises must not act beside the new one.
-    pub(in crate::runner) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
+    pub(crate) async fn sweep(self: Arc<Self>, container: ContainerId, spared: Vec<i32>) {
         let sweep = move || {
             let mark = Mark::of_container(container).with_users(self.separation.users_in(&self.dirs.agents));
             stray::sweep(&mark.sparing(spared))
@@ -129,7 +127,7 @@ impl RunnerServices {
         }
     }
 
-    pub(in crate::runner) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Launched>> {
+    pub(crate) fn launches(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Launched>> {
         self.launches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -162,7 +160,7 @@ impl RunnerServices {
 
 /// What the placements of one container share. Cheap to clone.
 #[derive(Clone)]
-pub(in crate::runner) struct AgentContext {
+pub(crate) struct AgentContext {
     pub container: ContainerId,
     pub facilities: Arc<RunnerServices>,
     pub lease: Lease,

@@ -25,7 +25,7 @@ use nix::unistd::Uid;
 use super::removal;
 use crate::{
     model::{AgentId, PlacementId},
-    runner::process::{output::Archive, shim_link::ShimExit},
+    process::{output::Archive, shim_link::ShimExit},
     security::files::AGENTS_DIR,
 };
 
@@ -36,7 +36,7 @@ const MEMORY_ID: &str = "memory-id";
 
 /// Cheap to clone. Whatever touches a directory blocks.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Dirs {
+pub(crate) struct Dirs {
     pub agents: PathBuf,
     pub logs: PathBuf,
     memory: PathBuf,
@@ -48,7 +48,7 @@ impl Dirs {
     ///
     /// # Errors
     /// When the data directory can't be written.
-    pub(in crate::runner) fn claim(data: &Path, lock: u64) -> io::Result<Self> {
+    pub(crate) fn claim(data: &Path, lock: u64) -> io::Result<Self> {
         let known = fs::read_to_string(data.join(MEMORY_ID))
             .ok()
             .and_then(|text| text.parse().ok());
@@ -91,19 +91,19 @@ impl Dirs {
         }
     }
 
-    pub(in crate::runner) fn home(&self, id: PlacementId) -> PathBuf {
+    pub(crate) fn home(&self, id: PlacementId) -> PathBuf {
         self.agents.join(id.to_string())
     }
 
-    pub(in crate::runner) fn log(&self, id: PlacementId) -> PathBuf {
+    pub(crate) fn log(&self, id: PlacementId) -> PathBuf {
         self.logs.join(id.to_string())
     }
 
-    pub(in crate::runner) fn memory(&self, id: PlacementId) -> PathBuf {
+    pub(crate) fn memory(&self, id: PlacementId) -> PathBuf {
         self.memory.join(id.to_string())
     }
 
-    pub(in crate::runner) fn lease(&self) -> PathBuf {
+    pub(crate) fn lease(&self) -> PathBuf {
         self.memory.join("lease")
     }
 
@@ -113,7 +113,7 @@ impl Dirs {
     }
 
     /// The placements that have a directory.
-    pub(in crate::runner) fn placements(&self) -> Vec<PlacementId> {
+    pub(crate) fn placements(&self) -> Vec<PlacementId> {
         placements_in(&self.agents)
     }
 
@@ -131,7 +131,7 @@ impl Dirs {
     }
 
     /// Gives the memory back, once no agent runs.
-    pub(in crate::runner) fn release(&self) {
+    pub(crate) fn release(&self) {
         complain(&self.memory, fs::remove_dir_all(&self.memory));
     }
 }
@@ -140,7 +140,7 @@ impl Dirs {
 ///
 /// # Errors
 /// When it can't be made, or somebody else has put something in its place.
-pub(in crate::runner) fn passable(dir: &Path) -> io::Result<()> {
+pub(crate) fn passable(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
@@ -154,7 +154,7 @@ pub(in crate::runner) fn passable(dir: &Path) -> io::Result<()> {
     fs::set_permissions(dir, Permissions::from_mode(0o711))
 }
 
-pub(in crate::runner) fn placements_in(dir: &Path) -> Vec<PlacementId> {
+pub(crate) fn placements_in(dir: &Path) -> Vec<PlacementId> {
     let all = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut ids: Vec<_> = all
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())

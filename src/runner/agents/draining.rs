@@ -14,12 +14,10 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
+    blocking,
     model::{AgentSpec, AgentState, CallResponse, RunnerCall, session::DETACHED_VERSION},
-    runner::{
-        blocking,
-        process::{shim::control::Request, shim_link::ShimExit},
-        streams::proxy::Endpoint,
-    },
+    process::{shim::control::Request, shim_link::ShimExit},
+    streams::proxy::Endpoint,
 };
 
 /// The time between two requests for the drain time. The longest one is also the delay of a pause during a drain.

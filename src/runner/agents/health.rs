@@ -11,19 +11,17 @@ use tokio_util::either::Either;
 
 use super::readiness::GatewayProbe;
 use crate::{
+    blocking,
     model::{
         CheckKind, HealthCheck,
         text::{LAST_WORDS, sanitize},
     },
-    runner::{
-        blocking,
-        process::{
-            handle::{Launch, Spawner, Wiring},
-            output::last_written,
-            program::ending,
-        },
-        streams::proxy::to_loopback,
+    process::{
+        handle::{Launch, Spawner, Wiring},
+        output::last_written,
+        program::ending,
     },
+    streams::proxy::to_loopback,
 };
 
 /// Between two checks of an agent that has just started.
@@ -31,7 +29,7 @@ const EAGER: Duration = Duration::from_millis(500);
 
 /// The status that an agent has reported through its local API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::runner) struct AgentReports {
+pub(crate) struct AgentReports {
     pub ready: bool,
     pub heartbeats: u64,
     pub checkpoints: u64,
@@ -49,7 +47,7 @@ impl AgentReports {
 }
 
 /// Runs the health check of one process.
-pub(in crate::runner) struct Checker<'a> {
+pub(crate) struct Checker<'a> {
     pub check: &'a HealthCheck,
     pub launch: &'a Launch,
     pub spawner: &'a Spawner,
@@ -60,7 +58,7 @@ pub(in crate::runner) struct Checker<'a> {
 
 impl Checker<'_> {
     /// Checks until the agent has failed too often, and says how. `healthy` is set when the check first passes.
-    pub(in crate::runner) async fn failed(self, healthy: &watch::Sender<bool>) -> String {
+    pub(crate) async fn failed(self, healthy: &watch::Sender<bool>) -> String {
         let HealthCheck {
             interval_seconds,
             timeout_seconds,

@@ -14,22 +14,22 @@ use std::{
 
 use super::dirs::passable;
 use crate::{
+    isolation::account::Account,
     model::{AgentSpec, InputKey, InputValue, SECRETS_LINK},
-    runner::isolation::account::Account,
 };
 
 const CONFIGS: &str = "configs";
 const SECRETS: &str = "secrets";
 
 /// The variable of a spec that holds the prefix which its namespace has added to the names in it.
-pub(in crate::runner) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
+pub(crate) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
 
 /// The values of what a spec names, as far as they exist.
-pub(in crate::runner) type Inputs = BTreeMap<InputKey, InputValue>;
+pub(crate) type Inputs = BTreeMap<InputKey, InputValue>;
 
 /// Where one placement's files are, and whose they are.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct InputFiles {
+pub(crate) struct InputFiles {
     pub dir: PathBuf,
     pub in_memory: bool,
     pub owner: Option<Account>,
@@ -54,7 +54,7 @@ impl InputFiles {
     ///
     /// # Errors
     /// Why an input can't be given, for a person to act on.
-    pub(in crate::runner) fn provide(&self, spec: &AgentSpec, inputs: &Inputs) -> Result<(), String> {
+    pub(crate) fn provide(&self, spec: &AgentSpec, inputs: &Inputs) -> Result<(), String> {
         for (key, how) in spec.inputs() {
             let value = inputs.get(&key).ok_or_else(|| format!("{key} does not exist"))?;
             if how.env.is_none() {
@@ -96,7 +96,7 @@ impl InputFiles {
     }
 
     /// Replaces a file at once: a reader gets the old value or the new one. Blocks.
-    pub(in crate::runner) fn write(&self, key: &InputKey, value: &InputValue) -> io::Result<()> {
+    pub(crate) fn write(&self, key: &InputKey, value: &InputValue) -> io::Result<()> {
         let (dir, name) = match key {
             InputKey::Config(name) => (self.dir.join(CONFIGS), name),
             InputKey::Secret(name) if self.in_memory => (self.dir.join(SECRETS), name),

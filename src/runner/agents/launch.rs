@@ -15,7 +15,7 @@ use super::{
     record::Record,
     setup::Setup,
 };
-use crate::runner::{
+use crate::{
     blocking,
     kept::volumes,
     process::{
@@ -32,7 +32,7 @@ use crate::runner::{
 const COUNT: Duration = Duration::from_secs(1);
 
 impl ProcessEnd {
-    pub(in crate::runner) fn not_started(words: String) -> Self {
+    pub(crate) fn not_started(words: String) -> Self {
         Self::Itself {
             code: exec::CANNOT_RUN as u8,
             words,
@@ -42,7 +42,7 @@ impl ProcessEnd {
 
 impl Actor {
     /// Starts a process, and stays with it to its end.
-    pub(in crate::runner) async fn start(
+    pub(crate) async fn start(
         &self,
         order: &mut DesiredPlacement,
         restarts: u32,
@@ -124,7 +124,7 @@ impl Actor {
     }
 
     /// Stays with a process of an earlier start of the runner to its end.
-    pub(in crate::runner) async fn take_up(
+    pub(crate) async fn take_up(
         &self,
         order: &mut DesiredPlacement,
         record: Record,

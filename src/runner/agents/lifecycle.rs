@@ -18,30 +18,28 @@ use super::{
     setup::Setup,
 };
 use crate::{
+    blocking,
     http::Listener,
+    hub::AgentHub,
+    liveness::boot_instant::BootInstant,
     model::{AgentSpec, AgentState, ProcessSignal, Revision},
-    runner::{
-        blocking,
-        hub::AgentHub,
-        liveness::boot_instant::BootInstant,
-        process::{
-            handle::Process,
-            program::exit_code,
-            shim::{
-                control::{Request, StopPolicy},
-                signals::Scope,
-            },
+    process::{
+        handle::Process,
+        program::exit_code,
+        shim::{
+            control::{Request, StopPolicy},
+            signals::Scope,
         },
-        streams::proxy::Endpoint,
-        sync::Gate,
     },
+    streams::proxy::Endpoint,
+    sync::Gate,
 };
 
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
 const TIMED_OUT: u8 = 124;
 
 /// Why a process is no more.
-pub(in crate::runner) enum ProcessEnd {
+pub(crate) enum ProcessEnd {
     /// It ended by itself, did not start, or was not well.
     Itself { code: u8, words: String },
     /// There is another order.
@@ -58,7 +56,7 @@ pub(in crate::runner) enum ProcessEnd {
 
 /// How a placement got its process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum Origin {
+pub(crate) enum Origin {
     Started,
     TakenUp,
     AfterLease,
@@ -96,7 +94,7 @@ pub(super) struct AgentNotices {
 }
 
 /// Follows one process of a placement until it exits.
-pub(in crate::runner) struct Lifecycle<'a> {
+pub(crate) struct Lifecycle<'a> {
     pub actor: &'a Actor,
     /// The desired state with which the process started, or that of the cutover if it was on standby.
     pub order: &'a mut DesiredPlacement,
@@ -106,7 +104,7 @@ pub(in crate::runner) struct Lifecycle<'a> {
 }
 
 impl Lifecycle<'_> {
-    pub(in crate::runner) async fn run(mut self, listener: Listener) -> ProcessEnd {
+    pub(crate) async fn run(mut self, listener: Listener) -> ProcessEnd {
         let (actor, facilities) = (self.actor, &self.actor.context.facilities);
         let (signs, seen) = watch::channel(AgentReports {
             ready: self.setup.record.healthy,

@@ -28,6 +28,7 @@ use super::{
     record::Record,
 };
 use crate::{
+    checkpoints::checkpoint::CheckpointFile,
     http::{
         self, Body, Code, Hosts, IntoResponse, Json, Limits, Listener, Problem, Request, Response, Serve,
         StatusCode, Transport, UnixSocket, header,
@@ -35,15 +36,12 @@ use crate::{
         path::name_in,
         precondition::{self, etag},
     },
+    hub::{self, AgentHub, names::Names},
+    isolation::account::Account,
+    liveness::lease::Lease,
     model::{Blob, InputKey, LocalApi, Revision},
-    runner::{
-        checkpoints::checkpoint::CheckpointFile,
-        hub::{self, AgentHub, names::Names},
-        isolation::account::Account,
-        liveness::lease::Lease,
-        process::program::AgentIdentity,
-        streams::proxy::{self, Endpoint},
-    },
+    process::program::AgentIdentity,
+    streams::proxy::{self, Endpoint},
 };
 
 /// The limit on one process's connections. Each request that waits for its reply needs one.
@@ -62,7 +60,7 @@ const SECRETS: &str = "/v1/secrets/";
 ///
 /// # Errors
 /// When the socket or the port can't be had.
-pub(in crate::runner) fn listen(
+pub(crate) fn listen(
     kind: LocalApi,
     memory: &Path,
     owner: Option<Account>,
@@ -95,7 +93,7 @@ pub(in crate::runner) fn listen(
 
 /// The reason why an agent is asked to save a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum CheckpointReason {
+pub(crate) enum CheckpointReason {
     /// The next periodic checkpoint is due.
     Periodic,
     /// The process is being stopped.
@@ -103,7 +101,7 @@ pub(in crate::runner) enum CheckpointReason {
 }
 
 /// What answers one process.
-pub(in crate::runner) struct AgentApi {
+pub(crate) struct AgentApi {
     pub who: AgentIdentity,
     /// The epoch that it acts under; zero while it stands by.
     pub epoch: watch::Receiver<Revision>,
@@ -137,7 +135,7 @@ impl Serve for AgentApi {
 
 impl AgentApi {
     /// Serves until `end`.
-    pub(in crate::runner) async fn serve(self, listener: Listener, end: CancellationToken) {
+    pub(crate) async fn serve(self, listener: Listener, end: CancellationToken) {
         let limits = Limits {
             connections: CONNECTIONS,
             drain: Duration::from_millis(200),

@@ -35,17 +35,15 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
+    blocking,
+    bundles::cache::Hold,
+    checkpoints::checkpoint::{self, CheckpointFile},
+    jobs::{LAST_OUTPUT, Outcome},
     model::{
         AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, PlacementId, ReplicaId,
         Revision, session::PlacementReport,
     },
-    runner::{
-        blocking,
-        bundles::cache::Hold,
-        checkpoints::checkpoint::{self, CheckpointFile},
-        jobs::{LAST_OUTPUT, Outcome},
-        process::{program::AgentIdentity, shim_link::ShimExit},
-    },
+    process::{program::AgentIdentity, shim_link::ShimExit},
 };
 
 /// The pauses between starts, and how long a process must have run for them to begin anew.
@@ -64,7 +62,7 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// The desired state of a placement's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum TargetState {
+pub(crate) enum TargetState {
     /// Running.
     Run,
     /// Running on standby, waiting for the cutover.
@@ -79,7 +77,7 @@ pub(in crate::runner) enum TargetState {
 
 /// The latest desired state of a placement, with its spec and inputs.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::runner) struct DesiredPlacement {
+pub(crate) struct DesiredPlacement {
     pub epoch: Revision,
     pub generation: Generation,
     pub want: TargetState,
@@ -104,13 +102,13 @@ impl DesiredPlacement {
             && self.spec.runs_as(&earlier.spec)
     }
 
-    pub(in crate::runner) fn is_exclusive(&self) -> bool {
+    pub(crate) fn is_exclusive(&self) -> bool {
         self.spec.on_disconnect == DisconnectPolicy::Exclusive
     }
 }
 
 /// The task of one placement.
-pub(in crate::runner) struct Actor {
+pub(crate) struct Actor {
     pub id: PlacementId,
     pub replica: ReplicaId,
     pub orders: watch::Receiver<DesiredPlacement>,
@@ -123,11 +121,7 @@ pub(in crate::runner) struct Actor {
 impl Actor {
     /// Carries out orders until their channel closes and the process has stopped. `before`
     /// are earlier tasks of the same replica, which may still be stopping its process.
-    pub(in crate::runner) async fn run(
-        self,
-        before: Vec<JoinHandle<()>>,
-        mut earlier: Option<PreviousProcess>,
-    ) {
+    pub(crate) async fn run(self, before: Vec<JoinHandle<()>>, mut earlier: Option<PreviousProcess>) {
         for before in before {
             // Its process was killed if it failed.
             let _ = before.await;
@@ -375,7 +369,7 @@ impl Actor {
     }
 
     /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
-    pub(in crate::runner) async fn dismissed(&self, order: &DesiredPlacement) {
+    pub(crate) async fn dismissed(&self, order: &DesiredPlacement) {
         // An error says that the sender is gone.
         let _ = self
             .orders
@@ -385,7 +379,7 @@ impl Actor {
     }
 
     /// The latest order about the process of this one: its policies may have changed while it ran.
-    pub(in crate::runner) fn latest(&self, order: &DesiredPlacement) -> DesiredPlacement {
+    pub(crate) fn latest(&self, order: &DesiredPlacement) -> DesiredPlacement {
         let latest = self.orders.borrow();
         if latest.epoch == order.epoch {
             latest.clone()
@@ -394,7 +388,7 @@ impl Actor {
         }
     }
 
-    pub(in crate::runner) fn who(&self, order: &DesiredPlacement) -> AgentIdentity {
+    pub(crate) fn who(&self, order: &DesiredPlacement) -> AgentIdentity {
         AgentIdentity {
             container: self.context.container,
             placement: self.id,
@@ -403,13 +397,7 @@ impl Actor {
         }
     }
 
-    pub(in crate::runner) fn report(
-        &self,
-        order: &DesiredPlacement,
-        state: AgentState,
-        reason: String,
-        restarts: u32,
-    ) {
+    pub(crate) fn report(&self, order: &DesiredPlacement, state: AgentState, reason: String, restarts: u32) {
         let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
         tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, %reason, "reporting a replica's state");
         self.context
@@ -417,7 +405,7 @@ impl Actor {
             .put(self.observed(order, state, reason, restarts));
     }
 
-    pub(in crate::runner) fn observed(
+    pub(crate) fn observed(
         &self,
         order: &DesiredPlacement,
         state: AgentState,

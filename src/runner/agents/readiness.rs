@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     model::{AgentSpec, ProxyError},
-    runner::streams::proxy::{Endpoint, Proxy, Socket},
+    streams::proxy::{Endpoint, Proxy, Socket},
 };
 
 /// The pauses between attempts are this fraction of the time waited so far, within these limits.
@@ -21,7 +21,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects to a process in the same way as the gateway.
 #[derive(Clone, Copy)]
-pub(in crate::runner) struct GatewayProbe<'a> {
+pub(crate) struct GatewayProbe<'a> {
     pub proxy: &'a Proxy,
     pub endpoint: &'a Endpoint,
     pub spec: &'a AgentSpec,

@@ -6,12 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::dirs::Dirs;
 use crate::{
+    blocking,
+    checkpoints::directory,
     model::{ContainerId, PlacementId, ReplicaId, Revision},
-    runner::{
-        blocking,
-        checkpoints::directory,
-        process::{handle::Process, stray::Mark},
-    },
+    process::{handle::Process, stray::Mark},
 };
 
 const FILE: &str = "run.json";
@@ -19,7 +17,7 @@ const RECEIVER: &str = "receiver.json";
 
 /// One start of a placement's process. A newer runner reads it, so a field that is added needs a default.
 #[derive(Clone, Serialize, Deserialize)]
-pub(in crate::runner) struct Record {
+pub(crate) struct Record {
     pub container: ContainerId,
     pub replica: ReplicaId,
     pub epoch: Revision,
@@ -46,7 +44,7 @@ pub(in crate::runner) struct Record {
 
 impl Record {
     /// It is not synced: what it tells of does not outlive the machine. Blocks.
-    pub(in crate::runner) fn save(&self, home: &Path) -> io::Result<()> {
+    pub(crate) fn save(&self, home: &Path) -> io::Result<()> {
         let new = home.join(FILE).with_extension("new");
         fs::write(&new, serde_json::to_vec(self)?)?;
         fs::rename(new, home.join(FILE))
@@ -76,7 +74,7 @@ impl Record {
     }
 
     /// Forgets a process that the runner has ended: how it took that says nothing of its work. Blocks.
-    pub(in crate::runner) fn forget(home: &Path) {
+    pub(crate) fn forget(home: &Path) {
         if let Err(error) = fs::remove_file(home.join(FILE)) {
             tracing::warn!(dir = %home.display(), %error, "cannot remove the record of a process");
         }
@@ -84,7 +82,7 @@ impl Record {
 }
 
 /// An agent process that a previous runner process started.
-pub(in crate::runner) struct PreviousProcess {
+pub(crate) struct PreviousProcess {
     pub record: Record,
     /// The process, if it is still running.
     pub process: Option<Process>,
@@ -92,7 +90,7 @@ pub(in crate::runner) struct PreviousProcess {
 
 impl PreviousProcess {
     /// Looks for that of a placement.
-    pub(in crate::runner) async fn find(dirs: &Dirs, id: PlacementId) -> Option<Self> {
+    pub(crate) async fn find(dirs: &Dirs, id: PlacementId) -> Option<Self> {
         let text = tokio::fs::read(dirs.home(id).join(FILE)).await.ok()?;
         let record: Record = serde_json::from_slice(&text).ok()?;
         let mark = Mark::of_placement(record.container, id).with_users(record.own_user);
@@ -105,7 +103,7 @@ impl PreviousProcess {
     }
 
     /// Kills it, and waits until it is gone.
-    pub(in crate::runner) async fn kill(self) {
+    pub(crate) async fn kill(self) {
         if let Some(mut process) = self.process {
             // What can go wrong here is only knowing how it ended.
             let _ = process.kill().await;

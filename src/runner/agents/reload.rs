@@ -2,8 +2,8 @@
 
 use super::{lifecycle::Lifecycle, placement::DesiredPlacement};
 use crate::{
+    blocking,
     model::{ChangePolicy, ProcessSignal},
-    runner::blocking,
 };
 
 impl Lifecycle<'_> {

@@ -15,7 +15,7 @@ use std::{
 ///
 /// # Errors
 /// The system's; the rest stays there, and may be removed later.
-pub(in crate::runner) fn remove(placement: &Path) -> io::Result<()> {
+pub(crate) fn remove(placement: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir(placement) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}

@@ -9,28 +9,26 @@ use super::{
     placement::DesiredPlacement, record::Record,
 };
 use crate::{
+    checkpoints::checkpoint,
     http::Listener,
+    isolation::{account::Account, gpus},
+    kept::{self, layout, local_checkpoint},
+    liveness::boot_instant::BootInstant,
     model::{AgentSpec, FILES_NOTE, OutputPolicy},
-    runner::{
-        checkpoints::checkpoint,
-        isolation::{account::Account, gpus},
-        kept::{self, layout, local_checkpoint},
-        liveness::boot_instant::BootInstant,
-        process::{
-            handle::{Launch, Wiring},
-            output::{Dropped, LogLabels},
-            program::AgentIdentity,
-            shim_link::NewTether,
-        },
-        streams::proxy,
+    process::{
+        handle::{Launch, Wiring},
+        output::{Dropped, LogLabels},
+        program::AgentIdentity,
+        shim_link::NewTether,
     },
+    streams::proxy,
 };
 
 /// The variable that tells a web application where to listen.
 const PORT: &str = "PORT";
 
 /// What one process has.
-pub(in crate::runner) struct Setup {
+pub(crate) struct Setup {
     pub record: Record,
     /// Without its command.
     pub launch: Arc<Launch>,
@@ -46,7 +44,7 @@ impl Setup {
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(in crate::runner) fn fresh(
+    pub(crate) fn fresh(
         context: &AgentContext,
         who: AgentIdentity,
         order: &DesiredPlacement,
@@ -65,7 +63,7 @@ impl Setup {
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(in crate::runner) fn ready(
+    pub(crate) fn ready(
         context: &AgentContext,
         who: AgentIdentity,
         order: &DesiredPlacement,
@@ -103,7 +101,7 @@ impl Setup {
     ///
     /// # Errors
     /// What can't be had, for a person to act on.
-    pub(in crate::runner) fn of(
+    pub(crate) fn of(
         context: &AgentContext,
         who: AgentIdentity,
         order: &DesiredPlacement,
@@ -220,7 +218,7 @@ impl Setup {
     }
 
     /// Its clauses of the replica's reason. A reason is limited, and the long notes must not displace a failure to save.
-    pub(in crate::runner) fn words(&self, with_notes: bool) -> impl Iterator<Item = String> {
+    pub(crate) fn words(&self, with_notes: bool) -> impl Iterator<Item = String> {
         let Record { gpus, inputs, .. } = &self.record;
         let limit = self.launch.options.limit.words().map(str::to_owned);
         let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", gpus::devices(gpus)));

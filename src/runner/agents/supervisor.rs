@@ -17,19 +17,17 @@ use super::{
     record::{PreviousProcess, Record},
 };
 use crate::{
+    blocking,
+    bundles::provide::prefetch,
+    checkpoints::{checkpoint::CheckpointFile, unused},
+    connection::list::{ListUpdate, Listed},
     model::{BundleId, ContainerId, FilesPolicy, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
-    runner::{
-        blocking,
-        bundles::provide::prefetch,
-        checkpoints::{checkpoint::CheckpointFile, unused},
-        connection::list::{ListUpdate, Listed},
-        process::handle::Process,
-    },
+    process::handle::Process,
     task::spawn_boxed,
 };
 
 /// Gives orders to one task a placement.
-pub(in crate::runner) struct Supervisor {
+pub(crate) struct Supervisor {
     context: AgentContext,
     placements: BTreeMap<PlacementId, PlacementTask>,
     /// Tasks that get no more orders, until their process has stopped. A new task of the same replica
@@ -62,7 +60,7 @@ struct Departure {
 
 impl Supervisor {
     /// Takes up the processes that an earlier start has left. The first list says what becomes of them.
-    pub(in crate::runner) async fn new(context: AgentContext) -> Self {
+    pub(crate) async fn new(context: AgentContext) -> Self {
         let facilities = context.facilities.clone();
         let ids = blocking(move || facilities.dirs.placements()).await;
         let found = join_all(
@@ -98,12 +96,12 @@ impl Supervisor {
     }
 
     /// The container whose placements these are.
-    pub(in crate::runner) fn container(&self) -> ContainerId {
+    pub(crate) fn container(&self) -> ContainerId {
         self.context.container
     }
 
     /// The shims that were taken up and have no order yet.
-    pub(in crate::runner) fn taken_up(&self) -> Vec<i32> {
+    pub(crate) fn taken_up(&self) -> Vec<i32> {
         self.left
             .values()
             .filter_map(|earlier| Some(earlier.as_ref()?.process.as_ref()?.pid()))
@@ -111,13 +109,13 @@ impl Supervisor {
     }
 
     /// The revision of the list in effect.
-    pub(in crate::runner) fn revision(&self) -> Revision {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 
     /// Takes a whole list, or the changes to the list in effect, and stops the placements that are no longer listed. A list
     /// older than the one in effect, from a manager that lags behind, changes nothing and gives false.
-    pub(in crate::runner) fn take(&mut self, revision: Revision, update: ListUpdate) -> bool {
+    pub(crate) fn take(&mut self, revision: Revision, update: ListUpdate) -> bool {
         if revision < self.revision {
             tracing::info!(
                 revision,
@@ -171,12 +169,7 @@ impl Supervisor {
     }
 
     /// Starts to fetch the bundles of a placement's successor, in place of any earlier ones.
-    pub(in crate::runner) fn prefetch(
-        &mut self,
-        placement: PlacementId,
-        rollout: Revision,
-        bundles: Vec<BundleId>,
-    ) {
+    pub(crate) fn prefetch(&mut self, placement: PlacementId, rollout: Revision, bundles: Vec<BundleId>) {
         let services = self.context.facilities.clone();
         let holds = services.bundles.hold_all(bundles);
         let task = spawn_boxed(prefetch(services, placement, rollout, holds));
@@ -184,7 +177,7 @@ impl Supervisor {
     }
 
     /// Makes a placement that the next list stops save its files for its successor.
-    pub(in crate::runner) fn carry_over(&mut self, placement: PlacementId, files: Box<FilesPolicy>) {
+    pub(crate) fn carry_over(&mut self, placement: PlacementId, files: Box<FilesPolicy>) {
         self.carried.insert(placement, files);
     }
 
@@ -256,7 +249,7 @@ impl Supervisor {
     }
 
     /// Stops everything for the runner's own end: graces that would go on after `limit` end then.
-    pub(in crate::runner) async fn stop_all_within(&mut self, limit: Duration) {
+    pub(crate) async fn stop_all_within(&mut self, limit: Duration) {
         self.context.exiting.cancel();
         let hurry = self.context.hurry.clone();
         let mut stopping = pin!(self.stop_all());
@@ -268,7 +261,7 @@ impl Supervisor {
     }
 
     /// Stops everything, each placement with its grace, and returns when nothing runs.
-    pub(in crate::runner) async fn stop_all(&mut self) {
+    pub(crate) async fn stop_all(&mut self) {
         let all: Vec<_> = self.placements.keys().copied().collect();
         self.let_go(&all);
         // Without a list nothing is known of their graces.

@@ -18,18 +18,16 @@ use std::{
 
 use super::download::{FetchError, download};
 use crate::{
+    agents::{dirs::passable, removal},
     archive::{self, Kind},
+    blocking,
     machine::boot_id,
     model::{BundleId, digest::Digest, error_chain},
-    runner::{
-        agents::{dirs::passable, removal},
-        blocking,
-        streams::uplink::Uplink,
-    },
     security::files::AGENTS_DIR,
+    streams::uplink::Uplink,
 };
 
-pub(in crate::runner) const BUNDLES_DIR: &str = "bundles";
+pub(crate) const BUNDLES_DIR: &str = "bundles";
 
 const BOOT_ID: &str = "boot-id";
 
@@ -55,7 +53,7 @@ impl Entry {
 
 /// Keeps a bundle from being deleted.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Hold(Arc<Entry>);
+pub(crate) struct Hold(Arc<Entry>);
 
 impl Drop for Hold {
     fn drop(&mut self) {
@@ -64,7 +62,7 @@ impl Drop for Hold {
 }
 
 #[derive(Debug)]
-pub(in crate::runner) struct BundleCache {
+pub(crate) struct BundleCache {
     dir: PathBuf,
     entries: Mutex<BTreeMap<BundleId, Arc<Entry>>>,
 }
@@ -91,7 +89,7 @@ pub fn remove_bundles(data: &Path) {
 
 impl BundleCache {
     /// Takes over the complete bundles in `dir`, unless the machine has restarted since they were written. Blocks.
-    pub(in crate::runner) fn open(dir: PathBuf) -> Self {
+    pub(crate) fn open(dir: PathBuf) -> Self {
         let is_trusted = fs::read_to_string(dir.join(BOOT_ID)).is_ok_and(|written| written == boot_id());
         let cache = Self {
             dir,
@@ -112,11 +110,11 @@ impl BundleCache {
     }
 
     /// The directory that a bundle has once it is fetched.
-    pub(in crate::runner) fn path(&self, id: BundleId) -> PathBuf {
+    pub(crate) fn path(&self, id: BundleId) -> PathBuf {
         self.dir.join(id.to_string())
     }
 
-    pub(in crate::runner) fn hold(&self, id: BundleId) -> Hold {
+    pub(crate) fn hold(&self, id: BundleId) -> Hold {
         let new = || Entry {
             id,
             turn: Arc::default(),
@@ -157,7 +155,7 @@ impl BundleCache {
     }
 
     /// Deletes the unused bundles, except the most recent ones. Blocks.
-    pub(in crate::runner) fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         let mut entries = self.entries();
         let unused = entries.values().filter(|entry| Arc::strong_count(entry) == 1);
         let mut unused: Vec<_> = unused
@@ -181,7 +179,7 @@ impl BundleCache {
     }
 
     /// Whether [`Self::sweep`] may have something to delete.
-    pub(in crate::runner) fn may_shrink(&self) -> bool {
+    pub(crate) fn may_shrink(&self) -> bool {
         self.entries().len() > RETAINED
     }
 }

@@ -11,14 +11,11 @@ use std::{
 };
 
 use super::kept_files::KeptFiles;
-use crate::{
-    machine::boot_id,
-    runner::{agents::removal, checkpoints::ownership::give, isolation::account::Account},
-};
+use crate::{agents::removal, checkpoints::ownership::give, isolation::account::Account, machine::boot_id};
 
 /// Larger files, such as models, are shared with the bundle and stay read-only. So are the files in [`PACKAGES`].
 const LARGEST_COPIED: u64 = 32 << 20;
-pub(in crate::runner) const PACKAGES: &str = "node_modules";
+pub(crate) const PACKAGES: &str = "node_modules";
 
 const COPY: &str = "code";
 
@@ -26,7 +23,7 @@ const COPY: &str = "code";
 const MARKER: &str = "code.boot-id";
 
 /// The copy in a placement's directory, if it is complete. Blocks.
-pub(in crate::runner) fn existing(home: &Path) -> Option<PathBuf> {
+pub(crate) fn existing(home: &Path) -> Option<PathBuf> {
     fs::read_to_string(home.join(MARKER))
         .is_ok_and(|written| written == boot_id())
         .then(|| home.join(COPY))
@@ -58,7 +55,7 @@ pub(super) fn provide(
 }
 
 /// Copies an entry of a bundle, with everything below it. A large file is shared unless it `is_data`. Blocks.
-pub(in crate::runner) fn entry(
+pub(crate) fn entry(
     from: &Path,
     to: &Path,
     owner: Option<Account>,

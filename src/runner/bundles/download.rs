@@ -10,12 +10,10 @@ use tokio::{
 
 use crate::{
     archive::extend_digest,
+    blocking,
+    checkpoints::transfer::{MOVED, hear},
     model::{BundleId, CallResponse, RunnerCall, digest::Digest},
-    runner::{
-        blocking,
-        checkpoints::transfer::{MOVED, hear},
-        streams::uplink::Uplink,
-    },
+    streams::uplink::Uplink,
 };
 
 /// The most bytes that one blocking task hashes during a download.

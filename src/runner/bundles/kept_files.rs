@@ -10,14 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::runner::{checkpoints::flush::sync_dir, isolation::account::Account};
+use crate::{checkpoints::flush::sync_dir, isolation::account::Account};
 
 /// The name of a file that is being copied. No kept file has it, because a path cannot start with `/`.
 const PARTIAL: &str = "%partial";
 
 /// The kept files of a replica.
 #[derive(Clone, Copy)]
-pub(in crate::runner) struct KeptFiles<'a> {
+pub(crate) struct KeptFiles<'a> {
     /// Relative to the code.
     pub paths: &'a [String],
     pub state_dir: &'a Path,

@@ -11,22 +11,20 @@ use super::{
     kept_files::KeptFiles,
 };
 use crate::{
+    agents::{
+        context::RunnerServices,
+        placement::{Actor, DesiredPlacement},
+    },
+    blocking,
+    checkpoints::{checkpoint::PAUSES, transfer::hear},
+    isolation::account::Account,
+    kept,
     model::{
         AgentSpec, AgentState, BundleId, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, Revision,
         RunnerCall, text::sanitize,
     },
-    runner::{
-        agents::{
-            context::RunnerServices,
-            placement::{Actor, DesiredPlacement},
-        },
-        blocking,
-        checkpoints::{checkpoint::PAUSES, transfer::hear},
-        isolation::account::Account,
-        kept,
-        process::handle::Launch,
-        streams::uplink::Uplink,
-    },
+    process::handle::Launch,
+    streams::uplink::Uplink,
     wire,
 };
 
@@ -45,7 +43,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why they cannot be used in this container.
-    pub(in crate::runner) async fn bundles_provided(
+    pub(crate) async fn bundles_provided(
         &self,
         order: &DesiredPlacement,
         restarts: u32,
@@ -71,7 +69,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why a file cannot be copied.
-    pub(in crate::runner) async fn seed_kept_files(
+    pub(crate) async fn seed_kept_files(
         &self,
         order: &DesiredPlacement,
         owner: Option<Account>,
@@ -100,7 +98,7 @@ impl Actor {
 }
 
 /// Fetches the bundles of a placement's successor and reports the result. It then holds them until it is dropped.
-pub(in crate::runner) async fn prefetch(
+pub(crate) async fn prefetch(
     services: Arc<RunnerServices>,
     placement: PlacementId,
     rollout: Revision,
@@ -143,7 +141,7 @@ async fn report(uplink: &Uplink, call: &RunnerCall, failure: Option<&str>) -> Op
 }
 
 impl BundleCache {
-    pub(in crate::runner) fn hold_all(&self, ids: impl IntoIterator<Item = BundleId>) -> Vec<Hold> {
+    pub(crate) fn hold_all(&self, ids: impl IntoIterator<Item = BundleId>) -> Vec<Hold> {
         ids.into_iter().map(|id| self.hold(id)).collect()
     }
 
@@ -151,7 +149,7 @@ impl BundleCache {
     ///
     /// # Errors
     /// When the code cannot be copied into `home`, the placement's directory.
-    pub(in crate::runner) fn configure(
+    pub(crate) fn configure(
         &self,
         spec: &AgentSpec,
         home: &Path,

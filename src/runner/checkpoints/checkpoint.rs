@@ -22,40 +22,37 @@ use tokio::{
 
 use super::{download, snapshot::Snapshot, spool::spool, transfer};
 use crate::{
+    agents::{context::RunnerServices, placement::DesiredPlacement},
     backoff::Backoff,
+    blocking,
     http::{Code, Problem},
+    isolation::account::Account,
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, Precondition, ReplicaId, Revision, RunnerCall, digest,
     },
-    runner::{
-        agents::{context::RunnerServices, placement::DesiredPlacement},
-        blocking,
-        isolation::account::Account,
-        saves::{remote::Replaced, saver::Saver},
-        sync::Barrier,
-    },
+    saves::{remote::Replaced, saver::Saver},
+    sync::Barrier,
 };
 
 /// The file, in the placement's directory.
-pub(in crate::runner) const FILE: &str = "checkpoint";
+pub(crate) const FILE: &str = "checkpoint";
 /// What the agent has sent, until it is acknowledged.
 const SENT: &str = "checkpoint.sent";
 /// What has come of one that is fetched.
 const FETCHED: &str = "checkpoint.fetched";
 
 /// For how long a checkpoint is sent again. An election and another session fit in well.
-pub(in crate::runner) const SAVED_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const SAVED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The pauses between attempts.
-pub(in crate::runner) const PAUSES: Backoff =
-    Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+pub(crate) const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-pub(in crate::runner) fn unexpected_version(current: Option<Revision>) -> Problem {
+pub(crate) fn unexpected_version(current: Option<Revision>) -> Problem {
     let detail = "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
     Problem::new(Code::PreconditionFailed, detail).with("current_version", current)
 }
 
-pub(in crate::runner) fn outcome_unknown(why: &str) -> Problem {
+pub(crate) fn outcome_unknown(why: &str) -> Problem {
     let detail = format!("the checkpoint may or may not have been saved: {why}");
     Problem::new(Code::OutcomeUnknown, detail)
 }
@@ -73,7 +70,7 @@ struct Known {
 }
 
 /// See the module.
-pub(in crate::runner) struct CheckpointFile {
+pub(crate) struct CheckpointFile {
     placement: PlacementId,
     replica: ReplicaId,
     facilities: Arc<RunnerServices>,
@@ -88,7 +85,7 @@ pub(in crate::runner) struct CheckpointFile {
 }
 
 impl CheckpointFile {
-    pub(in crate::runner) fn new(
+    pub(crate) fn new(
         placement: PlacementId,
         replica: ReplicaId,
         facilities: Arc<RunnerServices>,
@@ -109,7 +106,7 @@ impl CheckpointFile {
     }
 
     /// The barrier of the current process, or of the last one.
-    pub(in crate::runner) fn barrier(&self) -> Arc<Barrier> {
+    pub(crate) fn barrier(&self) -> Arc<Barrier> {
         self.barrier
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -143,7 +140,7 @@ impl CheckpointFile {
     }
 
     /// The replica's latest checkpoint, as far as this runner knows.
-    pub(in crate::runner) fn latest(&self) -> Option<Checkpoint> {
+    pub(crate) fn latest(&self) -> Option<Checkpoint> {
         self.known().latest
     }
 
@@ -153,22 +150,22 @@ impl CheckpointFile {
         known.latest.filter(|_| known.latest != known.hidden)
     }
 
-    pub(in crate::runner) fn set_latest(&self, latest: Option<Checkpoint>) {
+    pub(crate) fn set_latest(&self, latest: Option<Checkpoint>) {
         self.known().latest = latest;
     }
 
-    pub(in crate::runner) fn owner(&self) -> Option<Account> {
+    pub(crate) fn owner(&self) -> Option<Account> {
         self.known().owner
     }
 
     /// The replica's kept files, if the local API's checkpoint is one of them.
-    pub(in crate::runner) fn kept_files(&self) -> Option<PathBuf> {
+    pub(crate) fn kept_files(&self) -> Option<PathBuf> {
         let spec = self.orders.borrow().spec.clone();
         (spec.keeps_files() && !spec.has_state_dir()).then(|| self.facilities.state.files(self.replica))
     }
 
     /// The clauses about the state directory in the replica's reason. A failure must come last.
-    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> + use<> {
+    pub(crate) fn words(&self) -> impl Iterator<Item = String> + use<> {
         let note = self.known().note.map(str::to_owned);
         note.into_iter().chain(self.unsaved.borrow().clone())
     }
@@ -185,7 +182,7 @@ impl CheckpointFile {
     }
 
     /// As [`Self::provide`], if a process needs the file to start.
-    pub(in crate::runner) async fn provide_for_start(&self) -> Result<(), String> {
+    pub(crate) async fn provide_for_start(&self) -> Result<(), String> {
         match self.is_streamed() {
             true => self.clear(FILE).await,
             false => self.provide().await.map(drop),
@@ -193,7 +190,7 @@ impl CheckpointFile {
     }
 
     /// Lets this user read the file, now and whenever it is replaced.
-    pub(in crate::runner) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
+    pub(crate) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
         self.known().owner = owner;
         match self.visible().is_some() && !self.is_streamed() {
             true => self.put_in_place(FILE).await,
@@ -215,7 +212,7 @@ impl CheckpointFile {
     ///
     /// # Errors
     /// Why it can't be had now.
-    pub(in crate::runner) async fn provide(&self) -> Result<Option<(Checkpoint, File)>, String> {
+    pub(crate) async fn provide(&self) -> Result<Option<(Checkpoint, File)>, String> {
         let mut fetched = self.turn.lock().await;
         loop {
             let Some(latest) = self.visible() else {
@@ -309,7 +306,7 @@ impl CheckpointFile {
     ///
     /// # Errors
     /// What the agent is answered.
-    pub(in crate::runner) async fn save<E>(
+    pub(crate) async fn save<E>(
         &self,
         epoch: Revision,
         condition: &Precondition,

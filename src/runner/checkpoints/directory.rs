@@ -24,26 +24,24 @@ use super::{
     unused,
 };
 use crate::{
+    agents::{
+        dirs::passable,
+        lifecycle::ProcessEnd,
+        placement::{Actor, DesiredPlacement},
+    },
+    blocking,
+    isolation::account::Account,
+    kept::FILES,
     machine::boot_id,
     model::{AgentState, DirectoryStatus, MAX_STATE_DIR_BYTES, Revision, error_chain},
-    runner::{
-        agents::{
-            dirs::passable,
-            lifecycle::ProcessEnd,
-            placement::{Actor, DesiredPlacement},
-        },
-        blocking,
-        isolation::account::Account,
-        kept::FILES,
-        saves::saver::Saver,
-    },
+    saves::saver::Saver,
 };
 
 /// How long the restart of a replica without a lease waits for the managers.
 const REOPENED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
-pub(in crate::runner) fn thaw(home: &Path, shim: i32) {
+pub(crate) fn thaw(home: &Path, shim: i32) {
     if StateStore::is_used_by(home) {
         Frozen::thaw(shim);
     }
@@ -64,11 +62,11 @@ fn flush_entry(entry: &Path) -> io::Result<()> {
 }
 
 impl Actor {
-    pub(in crate::runner) fn home(&self) -> PathBuf {
+    pub(crate) fn home(&self) -> PathBuf {
         self.context.facilities.dirs.home(self.id)
     }
 
-    pub(in crate::runner) fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
+    pub(crate) fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
         Marker {
             boot: boot_id(),
             epoch: order.epoch,
@@ -98,7 +96,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why no process can start.
-    pub(in crate::runner) async fn claim_directory(&self, order: &DesiredPlacement) -> Result<(), String> {
+    pub(crate) async fn claim_directory(&self, order: &DesiredPlacement) -> Result<(), String> {
         if !order.spec.has_saves() {
             return Ok(());
         }
@@ -118,7 +116,7 @@ impl Actor {
     }
 
     /// Whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
-    pub(in crate::runner) async fn is_directory_current(&self, order: &DesiredPlacement) -> Option<bool> {
+    pub(crate) async fn is_directory_current(&self, order: &DesiredPlacement) -> Option<bool> {
         if !order.spec.has_saves() {
             return Some(false);
         }
@@ -148,7 +146,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why the process does not start.
-    pub(in crate::runner) async fn restore_directory(
+    pub(crate) async fn restore_directory(
         &self,
         order: &DesiredPlacement,
         keep: bool,

@@ -15,16 +15,14 @@ use tokio::{
 
 use super::checkpoint::PAUSES;
 use crate::{
-    model::{AgentState, Checkpoint, PlacementId, error_chain, text::byte_size},
-    runner::{
-        agents::{
-            context::RunnerServices,
-            placement::{Actor, DesiredPlacement},
-        },
-        kept::{SAVED_FILES, local_checkpoint},
-        saves::remote::{RemoteSave, Replaced},
+    agents::{
+        context::RunnerServices,
+        placement::{Actor, DesiredPlacement},
     },
+    kept::{SAVED_FILES, local_checkpoint},
+    model::{AgentState, Checkpoint, PlacementId, error_chain, text::byte_size},
     save_format::{Entry, Export, Tree},
+    saves::remote::{RemoteSave, Replaced},
 };
 
 const TAR_HEADER_BYTES: usize = 512;

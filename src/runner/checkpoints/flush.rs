@@ -19,7 +19,7 @@ const MAX_OPEN: usize = 64;
 
 /// Open files and directories that are to be synced.
 #[derive(Debug, Default)]
-pub(in crate::runner) struct Flush {
+pub(crate) struct Flush {
     /// By device and inode number.
     entries: BTreeMap<(u64, u64), File>,
     /// Whether some could not be held open.
@@ -28,7 +28,7 @@ pub(in crate::runner) struct Flush {
 
 impl Flush {
     /// Adds a file or a directory.
-    pub(in crate::runner) fn add(&mut self, entry: &File) {
+    pub(crate) fn add(&mut self, entry: &File) {
         let added = entry.metadata().and_then(|found| {
             let (device, key) = (found.dev(), (found.dev(), found.ino()));
             // `syncfs` needs one entry of each file system.
@@ -47,12 +47,12 @@ impl Flush {
     }
 
     /// Whether it has to sync the whole file system.
-    pub(in crate::runner) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.is_partial
     }
 
     /// Opens a directory that no process is changing. It follows no link.
-    pub(in crate::runner) fn prepare(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn prepare(dir: &Path) -> io::Result<Self> {
         let root = File::options()
             .read(true)
             .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
@@ -68,7 +68,7 @@ impl Flush {
     }
 
     /// Returns when the disk has everything that was written to the entries before they were added.
-    pub(in crate::runner) fn run(self) -> io::Result<()> {
+    pub(crate) fn run(self) -> io::Result<()> {
         if !self.is_partial {
             return self.entries.values().try_for_each(File::sync_all);
         }
@@ -109,6 +109,6 @@ fn open_entries(root: &File) -> Option<Vec<File>> {
 }
 
 /// Makes the creation, renaming and removal of a directory's own entries durable.
-pub(in crate::runner) fn sync_dir(dir: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

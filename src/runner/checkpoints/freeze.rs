@@ -15,21 +15,21 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::runner::process::stray::visit_descendants;
+use crate::process::stray::visit_descendants;
 
 /// How long the processes may take to finish their system calls.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Stopped processes, parents first. They continue when this is dropped.
 #[derive(Debug)]
-pub(in crate::runner) struct Frozen(Vec<i32>);
+pub(crate) struct Frozen(Vec<i32>);
 
 impl Frozen {
     /// Stops all descendants of the shims, and waits until none of their threads runs. Blocks.
     ///
     /// # Errors
     /// When they do not stop in time.
-    pub(in crate::runner) fn new(shims: &[i32]) -> Result<Self, String> {
+    pub(crate) fn new(shims: &[i32]) -> Result<Self, String> {
         let (mut frozen, began) = (Self(Vec::new()), Instant::now());
         let (mut signalled, mut stopped) = (BTreeSet::new(), BTreeSet::from_iter(shims.iter().copied()));
         loop {

@@ -28,7 +28,7 @@ const PROGRESS_BYTES: usize = 128;
 const MAX_UNCONFIRMED: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runner) struct Marker {
+pub(crate) struct Marker {
     /// The machine's boot id.
     pub boot: String,
     /// The epoch of the last process that had the directory.
@@ -57,7 +57,7 @@ pub(in crate::runner) struct Marker {
 
 /// Whose directory it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runner) struct Origin {
+pub(crate) struct Origin {
     pub container: ContainerId,
     pub replica: ReplicaId,
     pub agent: Name,
@@ -65,7 +65,7 @@ pub(in crate::runner) struct Origin {
 
 impl Marker {
     /// The marker, if there is one. One that cannot be read stands for a directory with unsaved changes of unknown origin.
-    pub(in crate::runner) fn read(parent: &Path) -> Option<Self> {
+    pub(crate) fn read(parent: &Path) -> Option<Self> {
         Self::try_read(parent).unwrap_or_else(|_| {
             Some(Self {
                 dirty: true,
@@ -93,7 +93,7 @@ impl Marker {
     }
 
     /// Records how the flush of a cut ended, if it had one, and that the disk has `save`, which follows `latest`.
-    pub(in crate::runner) fn record_cut(
+    pub(crate) fn record_cut(
         &self,
         parent: &Path,
         flushed: Option<io::Result<()>>,
@@ -124,7 +124,7 @@ impl Marker {
     }
 
     /// Records that the managers have committed an incremental save. `is_last` means that its process had exited.
-    pub(in crate::runner) fn record_save(parent: &Path, saved: Checkpoint, is_last: bool) -> io::Result<()> {
+    pub(crate) fn record_save(parent: &Path, saved: Checkpoint, is_last: bool) -> io::Result<()> {
         Self::update(parent, saved.epoch, |old| {
             // If the cut could not be recorded, its flush may have failed.
             let synced = old.disk_has(Some(saved));
@@ -168,7 +168,7 @@ impl Marker {
         Ok(file)
     }
 
-    pub(in crate::runner) fn write(&self, parent: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, parent: &Path) -> io::Result<()> {
         let _lock = lock(parent)?;
         self.write_locked(parent)
     }
@@ -223,7 +223,7 @@ impl Marker {
     }
 
     /// Whether the machine has rebooted since the marker was written.
-    pub(in crate::runner) fn predates_boot(&self) -> bool {
+    pub(crate) fn predates_boot(&self) -> bool {
         self.boot != boot_id()
     }
 }

@@ -10,18 +10,18 @@ use std::{
 use nix::unistd::{Gid, Uid};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, chownat, openat, statat};
 
-use crate::runner::isolation::account::Account;
+use crate::isolation::account::Account;
 
 /// Each level holds two open files. Entries below keep their owner; such a directory cannot be saved either.
 const MAX_DEPTH: usize = 128;
 
 /// Gives a new entry to the agent's user, if it has one. It follows no link. Blocks.
-pub(in crate::runner) fn give(path: &Path, to: Option<Account>) -> io::Result<()> {
+pub(crate) fn give(path: &Path, to: Option<Account>) -> io::Result<()> {
     to.map_or(Ok(()), |to| lchown(path, Some(to.user), Some(to.group)))
 }
 
 /// Changes the owner of all entries that the directory's owner has. It follows no link. Blocks.
-pub(in crate::runner) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
+pub(crate) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
     let to = to.map_or_else(
         || (Uid::effective().as_raw(), Gid::effective().as_raw()),
         |to| (to.user, to.group),

@@ -12,22 +12,20 @@ use super::{
     store::{DIR, StateStore},
 };
 use crate::{
-    archive::{self, ArchiveError, Kind},
-    model::{Checkpoint, error_chain},
-    runner::{
-        agents::{
-            lifecycle::ProcessEnd,
-            placement::{Actor, DesiredPlacement},
-        },
-        blocking,
-        isolation::account::Account,
-        kept::{
-            FILES, SAVED_FILES,
-            layout::Layout,
-            local_checkpoint,
-            volumes::{Volume, is_in_volume},
-        },
+    agents::{
+        lifecycle::ProcessEnd,
+        placement::{Actor, DesiredPlacement},
     },
+    archive::{self, ArchiveError, Kind},
+    blocking,
+    isolation::account::Account,
+    kept::{
+        FILES, SAVED_FILES,
+        layout::Layout,
+        local_checkpoint,
+        volumes::{Volume, is_in_volume},
+    },
+    model::{Checkpoint, error_chain},
     save_format::Tree,
 };
 

@@ -6,13 +6,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::{checkpoint, marker::Marker, retry::Retry};
 use crate::{
+    agents::placement::{Actor, DesiredPlacement, TargetState},
+    blocking,
     model::{AgentState, CallResponse, text::NOT_SAVED},
-    runner::{
-        agents::placement::{Actor, DesiredPlacement, TargetState},
-        blocking,
-        process::shims::Shims,
-        saves::saver::Attempt,
-    },
+    process::shims::Shims,
+    saves::saver::Attempt,
 };
 
 /// The interval between checks for changes, and so between the saves of a program that keeps writing.
@@ -39,20 +37,20 @@ const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Why a save failed.
-pub(in crate::runner) struct SaveError {
+pub(crate) struct SaveError {
     pub(super) reason: String,
     pub(super) is_temporary: bool,
 }
 
 impl SaveError {
-    pub(in crate::runner) fn temporary(reason: String) -> Self {
+    pub(crate) fn temporary(reason: String) -> Self {
         Self {
             reason,
             is_temporary: true,
         }
     }
 
-    pub(in crate::runner) fn permanent(reason: String) -> Self {
+    pub(crate) fn permanent(reason: String) -> Self {
         Self {
             reason,
             is_temporary: false,
@@ -72,7 +70,7 @@ impl From<CallResponse> for SaveError {
 
 impl Actor {
     /// Saves the directory while the processes below `shims` run. It returns only if there is no directory.
-    pub(in crate::runner) async fn keep_saving(&self, order: DesiredPlacement, shims: Shims) {
+    pub(crate) async fn keep_saving(&self, order: DesiredPlacement, shims: Shims) {
         if !order.spec.has_saves() {
             return;
         }
@@ -169,7 +167,7 @@ impl Actor {
     }
 
     /// Tries once to save the directory after its process has exited. If that fails, the next process here still finds it.
-    pub(in crate::runner) async fn save_after_exit(&self, order: &DesiredPlacement) {
+    pub(crate) async fn save_after_exit(&self, order: &DesiredPlacement) {
         let is_leaving = self.orders.borrow().want == TargetState::Leave;
         if order.spec.has_saves() && !is_leaving {
             // A rollout must not count the replica as running during a long save.
@@ -195,7 +193,7 @@ impl Actor {
     }
 
     /// Saves the directory before the placement reports its end. Returns `reason`, with a clause added if the save failed.
-    pub(in crate::runner) async fn save_before_leaving(
+    pub(crate) async fn save_before_leaving(
         &self,
         order: &DesiredPlacement,
         reason: String,
@@ -211,7 +209,7 @@ impl Actor {
     ///
     /// # Errors
     /// A clause for the replica's reason.
-    pub(in crate::runner) async fn save_within(
+    pub(crate) async fn save_within(
         &self,
         order: &DesiredPlacement,
         restarts: u32,

@@ -4,14 +4,12 @@ use std::path::Path;
 
 use super::{flush::Flush, marker::Marker, save::SaveError, snapshot::Snapshot, store::DIR};
 use crate::{
+    agents::placement::{Actor, DesiredPlacement},
+    blocking,
     http::Code,
     model::BlobId,
-    runner::{
-        agents::placement::{Actor, DesiredPlacement},
-        blocking,
-        process::shims::Shims,
-        saves::saver::Attempt,
-    },
+    process::shims::Shims,
+    saves::saver::Attempt,
 };
 
 /// Flushes the files of a save, and returns the marker that records this.

@@ -21,15 +21,13 @@ use super::{
     marker::{self, Marker},
 };
 use crate::{
+    agents::{dirs::passable, removal},
+    kept::{FILES, layout::has_own_files},
     model::{DirectoryStatus, ReplicaId},
-    runner::{
-        agents::{dirs::passable, removal},
-        kept::{FILES, layout::has_own_files},
-    },
 };
 
 /// The state directory itself, in its parent.
-pub(in crate::runner) const DIR: &str = "state";
+pub(crate) const DIR: &str = "state";
 
 const OWNER: &str = "owner";
 const CLAIM: &str = "replica";
@@ -39,7 +37,7 @@ const MAX_SET_ASIDE: usize = 256;
 
 /// The state directories of one runner.
 #[derive(Debug)]
-pub(in crate::runner) struct StateStore {
+pub(crate) struct StateStore {
     replicas: PathBuf,
     aside: PathBuf,
     /// Held while a directory changes its owner or its place. A placement can start while its predecessor is being removed.
@@ -48,7 +46,7 @@ pub(in crate::runner) struct StateStore {
 
 impl StateStore {
     /// The store in the directory that also has the placements' homes.
-    pub(in crate::runner) fn new(agents: &Path) -> Self {
+    pub(crate) fn new(agents: &Path) -> Self {
         Self {
             replicas: agents.join("replicas"),
             aside: agents.join("set-aside"),
@@ -80,22 +78,22 @@ impl StateStore {
     }
 
     /// The value of `$QUORATE_STATE_DIR`.
-    pub(in crate::runner) fn path(&self, home: &Path, replica: ReplicaId) -> PathBuf {
+    pub(crate) fn path(&self, home: &Path, replica: ReplicaId) -> PathBuf {
         self.parent(home, replica).join(DIR)
     }
 
     /// The directory with a replica's code and home, if it keeps them.
-    pub(in crate::runner) fn files(&self, replica: ReplicaId) -> PathBuf {
+    pub(crate) fn files(&self, replica: ReplicaId) -> PathBuf {
         self.entry(replica).join(FILES)
     }
 
     /// The place of the directories that were set aside, if there are any.
-    pub(in crate::runner) fn set_aside_path(&self) -> Option<&Path> {
+    pub(crate) fn set_aside_path(&self) -> Option<&Path> {
         entries(&self.aside).next().map(|_| self.aside.as_path())
     }
 
     /// Makes a placement without a process the owner of its replica's entry, and returns the entry. Only the runner can enter it.
-    pub(in crate::runner) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
+    pub(crate) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
         let (_lock, entry) = (self.lock(), self.entry(replica));
         let is_legacy = home.join(marker::FILE).exists();
         if !is_legacy && !entry.exists() && entries(&self.aside).count() >= MAX_SET_ASIDE {
@@ -122,7 +120,7 @@ impl StateStore {
     }
 
     /// Empties a claimed entry. A directory with unsaved changes is set aside.
-    pub(in crate::runner) fn clear(&self, entry: &Path) -> io::Result<()> {
+    pub(crate) fn clear(&self, entry: &Path) -> io::Result<()> {
         self.set_aside(entry)?;
         ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
         // After a power cut, the marker must not describe a directory that is partly deleted.
@@ -158,7 +156,7 @@ impl StateStore {
     ///
     /// # Errors
     /// The home may still contain unsaved files.
-    pub(in crate::runner) fn release(&self, home: &Path) -> io::Result<()> {
+    pub(crate) fn release(&self, home: &Path) -> io::Result<()> {
         let lock = self.lock();
         self.set_aside(home)?;
         let Ok(entry) = fs::read_to_string(home.join(CLAIM)).map(|name| self.replicas.join(name)) else {
@@ -210,7 +208,7 @@ fn close(entry: &Path) -> io::Result<()> {
     fs::set_permissions(entry, Permissions::from_mode(0o700))
 }
 
-pub(in crate::runner) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir)
         .into_iter()
         .flatten()
@@ -225,7 +223,7 @@ fn file_name(path: &Path) -> String {
         .into_owned()
 }
 
-pub(in crate::runner) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,

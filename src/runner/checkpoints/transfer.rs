@@ -17,32 +17,28 @@ use crate::{
         Blob, CallResponse, Checkpoint, MAX_CALL_ANSWER_BYTES, MAX_CHUNK_LIST_BYTES, PlacementId, RunnerCall,
         error_chain,
     },
-    runner::streams::uplink::Uplink,
+    streams::uplink::Uplink,
     wire::{self, streams::Stream},
 };
 
 /// For the next bytes to go or to come.
-pub(in crate::runner) const MOVED: Duration = Duration::from_secs(15);
+pub(crate) const MOVED: Duration = Duration::from_secs(15);
 
 /// For an answer. Before it the manager may have to copy the largest blob to another one, over a slow way.
 const ANSWER: Duration = Duration::from_secs(150);
 
-pub(in crate::runner) fn failed(error: impl std::error::Error + 'static) -> CallResponse {
+pub(crate) fn failed(error: impl std::error::Error + 'static) -> CallResponse {
     CallResponse::Failed(error_chain(&error))
 }
 
-pub(in crate::runner) async fn hear(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> Result<CallResponse, CallResponse> {
+pub(crate) async fn hear(stream: &mut (impl AsyncRead + Unpin)) -> Result<CallResponse, CallResponse> {
     let answer = timeout(ANSWER, wire::read_frame(stream, MAX_CALL_ANSWER_BYTES)).await;
     let answer = answer.map_err(failed)?.map_err(failed)?;
     answer.ok_or_else(|| CallResponse::Failed("the manager did not respond".into()))
 }
 
 /// The offset of the bytes that are to follow; any other answer is the last one.
-pub(in crate::runner) async fn hear_offset(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> Result<u64, CallResponse> {
+pub(crate) async fn hear_offset(stream: &mut (impl AsyncRead + Unpin)) -> Result<u64, CallResponse> {
     match hear(stream).await? {
         CallResponse::Bytes { offset } => Ok(offset),
         last => Err(last),
@@ -57,7 +53,7 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
     Ok(())
 }
 
-pub(in crate::runner) async fn write_all(mut to: impl AsyncWrite + Unpin, bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn write_all(mut to: impl AsyncWrite + Unpin, bytes: &[u8]) -> io::Result<()> {
     // Smaller writes keep a slow link within the timeout.
     for piece in bytes.chunks(64 << 10) {
         timeout(MOVED, to.write_all(piece)).await??;
@@ -66,10 +62,7 @@ pub(in crate::runner) async fn write_all(mut to: impl AsyncWrite + Unpin, bytes:
 }
 
 /// Sends a list of chunks, and returns for each whether the manager needs it. Any other response is the last one.
-pub(in crate::runner) async fn offer_chunks(
-    stream: &mut Stream,
-    chunks: &[Blob],
-) -> Result<Vec<bool>, CallResponse> {
+pub(crate) async fn offer_chunks(stream: &mut Stream, chunks: &[Blob]) -> Result<Vec<bool>, CallResponse> {
     let listed = timeout(MOVED, wire::write_frame(stream, chunks, MAX_CHUNK_LIST_BYTES)).await;
     listed.map_err(failed)?.map_err(failed)?;
     let bitmap = match hear(stream).await? {
@@ -83,7 +76,7 @@ pub(in crate::runner) async fn offer_chunks(
 
 /// Makes a call that saves the file at `path`, and gives its last answer, and whether it failed in a way that may have saved
 /// the file all the same.
-pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallResponse, bool) {
+pub(crate) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (CallResponse, bool) {
     let mut admitted = false;
     let sent = async {
         let (mut stream, _place) = uplink.call(call).await.map_err(CallResponse::Failed)?;
@@ -100,7 +93,7 @@ pub(in crate::runner) async fn send(uplink: &Uplink, call: &RunnerCall, path: &P
 }
 
 /// As [`send`], for the archive of a state directory. Only the `chunks` that the manager asks for are sent.
-pub(in crate::runner) async fn send_chunks(
+pub(crate) async fn send_chunks(
     uplink: &Uplink,
     call: &RunnerCall,
     path: &Path,
@@ -132,7 +125,7 @@ pub(in crate::runner) async fn send_chunks(
 ///
 /// # Errors
 /// What the manager has said in place of the bytes, or why not all have come.
-pub(in crate::runner) async fn fetch(
+pub(crate) async fn fetch(
     uplink: &Uplink,
     placement: PlacementId,
     checkpoint: Checkpoint,

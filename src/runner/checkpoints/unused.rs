@@ -6,8 +6,10 @@ use tokio::time::sleep;
 
 use super::{marker::Marker, transfer::hear};
 use crate::{
+    agents::context::RunnerServices,
+    blocking,
     model::{CallResponse, ContainerId, DirectoryStatus, RunnerCall, session::DETACHED_VERSION},
-    runner::{agents::context::RunnerServices, blocking, streams::uplink::Uplink},
+    streams::uplink::Uplink,
 };
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -44,7 +46,7 @@ pub(super) fn can_ask(uplink: &Uplink) -> bool {
 }
 
 /// Sets aside the unused directories that are superseded, and deletes those of deleted agents. It never returns.
-pub(in crate::runner) async fn review(services: Arc<RunnerServices>, container: ContainerId) {
+pub(crate) async fn review(services: Arc<RunnerServices>, container: ContainerId) {
     loop {
         sleep(INTERVAL).await;
         let store = services.state.clone();

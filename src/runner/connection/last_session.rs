@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::session::Session;
-use crate::runner::{Runner, access::identity::Identity, error::SessionError};
+use crate::{Runner, access::identity::Identity, error::SessionError};
 
 /// How long this may delay the runner's exit.
 const LIMIT: Duration = Duration::from_secs(6);
@@ -14,7 +14,7 @@ const LIMIT: Duration = Duration::from_secs(6);
 const OPENING: Duration = Duration::from_secs(2);
 
 /// Call it after all agents have stopped: only the reports with a result remain then.
-pub(in crate::runner) async fn report_results(runner: &mut Runner) {
+pub(crate) async fn report_results(runner: &mut Runner) {
     if runner.has_left || runner.reports.latest().is_empty() {
         return;
     }

@@ -12,15 +12,13 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::pace::{ANSWER, DIAL, WRITE, dial_hedged};
 use crate::{
-    dns,
-    model::session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, spoken},
-    runner::{
-        access::{
-            ca_cross_check::CaCrossCheck,
-            identity::{Identity, Managers},
-        },
-        error::SessionError,
+    access::{
+        ca_cross_check::CaCrossCheck,
+        identity::{Identity, Managers},
     },
+    dns,
+    error::SessionError,
+    model::session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, spoken},
     security::{self, JoinToken, KeyRequest, SecurityError, Trust},
     wire::{self, FramedReader, FramedWriter},
 };
@@ -29,7 +27,7 @@ use crate::{
 pub(super) const AHEAD: usize = 64 << 10;
 
 /// A connection to one manager.
-pub(in crate::runner) struct Link {
+pub(crate) struct Link {
     pub reader: FramedReader<ReadHalf<TlsStream<TcpStream>>>,
     pub writer: FramedWriter<WriteHalf<TlsStream<TcpStream>>>,
     /// Whether something was added since the last flush that came to its end.
@@ -38,7 +36,7 @@ pub(in crate::runner) struct Link {
 
 impl Link {
     /// Connects.
-    pub(in crate::runner) async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Self, SessionError> {
+    pub(crate) async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<Self, SessionError> {
         let stream = dial(address, tls).await?;
         Ok(Self::over(stream))
     }
@@ -67,13 +65,13 @@ impl Link {
     }
 
     /// Has a frame sent with the next flush.
-    pub(in crate::runner) fn push(&mut self, frame: &FromRunner) -> Result<(), SessionError> {
+    pub(crate) fn push(&mut self, frame: &FromRunner) -> Result<(), SessionError> {
         self.unsent = true;
         Ok(self.writer.push(frame)?)
     }
 
     /// Sends a frame, and what waited before it.
-    pub(in crate::runner) async fn send(&mut self, frame: &FromRunner) -> Result<(), SessionError> {
+    pub(crate) async fn send(&mut self, frame: &FromRunner) -> Result<(), SessionError> {
         self.push(frame)?;
         let silent = SessionError::Silent {
             what: "read the data sent to it",
@@ -83,7 +81,7 @@ impl Link {
     }
 
     /// The answer to the first frame.
-    pub(in crate::runner) async fn answer(&mut self) -> Result<FromManager, SessionError> {
+    pub(crate) async fn answer(&mut self) -> Result<FromManager, SessionError> {
         let silent = SessionError::Silent {
             what: "respond",
             after: ANSWER,
@@ -103,7 +101,7 @@ impl Link {
     }
 
     /// Closes the connection after a goodbye. The manager confirms the goodbye by closing its side cleanly, without a refusal.
-    pub(in crate::runner) async fn close(mut self) -> Result<(), SessionError> {
+    pub(crate) async fn close(mut self) -> Result<(), SessionError> {
         let confirmed = async {
             // This fails if the manager has already closed the connection, and reading shows how it did.
             let _ = self.writer.close().await;
@@ -123,7 +121,7 @@ impl Link {
     }
 }
 
-pub(in crate::runner) async fn dial(
+pub(crate) async fn dial(
     address: &str,
     tls: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, SessionError> {
@@ -160,7 +158,7 @@ async fn connect(address: String, tls: Arc<ClientConfig>) -> Result<TlsStream<Tc
 /// The runner's pending certificate signing request. It is reused until a response arrives. Managers respond to a repeated
 /// enrolment as they did the first time, so a lost response does not consume another use of a token, which may be single-use.
 #[derive(Default)]
-pub(in crate::runner) struct SigningRequest(Option<([u8; 32], KeyRequest)>);
+pub(crate) struct SigningRequest(Option<([u8; 32], KeyRequest)>);
 
 impl SigningRequest {
     /// The request to make with this token; another token's is another enrolment.
@@ -180,7 +178,7 @@ impl SigningRequest {
 }
 
 /// A connection to a manager that is known by the CA that a join token pins. Nothing was said over it yet.
-pub(in crate::runner) struct Pinned {
+pub(crate) struct Pinned {
     link: Link,
     /// Where the manager is.
     address: String,
@@ -188,7 +186,7 @@ pub(in crate::runner) struct Pinned {
 
 impl Pinned {
     /// Connects.
-    pub(in crate::runner) async fn dial(address: &str, token: &JoinToken) -> Result<Self, SessionError> {
+    pub(crate) async fn dial(address: &str, token: &JoinToken) -> Result<Self, SessionError> {
         let stream = dial(address, security::pinned_client(token.ca())?).await?;
         Ok(Self {
             link: Link::over(stream),
@@ -197,7 +195,7 @@ impl Pinned {
     }
 
     /// Joins: a certificate for a new key, and who this container is from now on. `managers` are all that are known.
-    pub(in crate::runner) async fn enroll(
+    pub(crate) async fn enroll(
         mut self,
         token: &JoinToken,
         managers: &[String],

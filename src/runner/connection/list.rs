@@ -8,22 +8,23 @@ use std::{
 };
 
 use crate::{
+    agents::inputs::Inputs,
+    error::SessionError,
     model::{
         AgentId, AgentSpec, Checkpoint, Generation, InputKey, InputValue, PlacementId, Revision,
         session::{Assignment, ListChanges, UseCounts},
     },
-    runner::{agents::inputs::Inputs, error::SessionError},
 };
 
 /// Placements of one container, and specs besides those that its list names, at most.
 const MAX: usize = 100_000;
 
 /// A placement that shall be here, with what it is to run and where it begins.
-pub(in crate::runner) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<Checkpoint>);
+pub(crate) type Listed = (Assignment, Arc<AgentSpec>, Inputs, Option<Checkpoint>);
 
 /// The effect of a frame with changes.
 #[derive(Debug)]
-pub(in crate::runner) enum ListUpdate {
+pub(crate) enum ListUpdate {
     /// All placements.
     Whole(Vec<Listed>),
     /// The difference from the previous list of this session.
@@ -43,7 +44,7 @@ struct Arrivals {
 
 /// The specs, inputs, checkpoints and parts of a placement list that have been received in one session.
 #[derive(Debug, Default)]
-pub(in crate::runner) struct IncomingList {
+pub(crate) struct IncomingList {
     specs: BTreeMap<(AgentId, Generation), Arc<AgentSpec>>,
     inputs: Inputs,
     checkpoints: BTreeMap<PlacementId, Checkpoint>,
@@ -64,7 +65,7 @@ impl IncomingList {
     ///
     /// # Errors
     /// When there are too many.
-    pub(in crate::runner) fn spec(
+    pub(crate) fn spec(
         &mut self,
         agent: AgentId,
         generation: Generation,
@@ -83,11 +84,7 @@ impl IncomingList {
     ///
     /// # Errors
     /// When there are too many.
-    pub(in crate::runner) fn input(
-        &mut self,
-        key: InputKey,
-        value: Option<InputValue>,
-    ) -> Result<(), SessionError> {
+    pub(crate) fn input(&mut self, key: InputKey, value: Option<InputValue>) -> Result<(), SessionError> {
         self.needs_whole |= self.input_uses.contains(&key);
         if let Some(value) = value {
             self.arrivals.inputs.insert(key.clone());
@@ -105,7 +102,7 @@ impl IncomingList {
     ///
     /// # Errors
     /// When there are too many.
-    pub(in crate::runner) fn checkpoint(
+    pub(crate) fn checkpoint(
         &mut self,
         placement: PlacementId,
         checkpoint: Checkpoint,
@@ -167,7 +164,7 @@ impl IncomingList {
     }
 
     /// Notes that the last list was not put into effect, so that the next changes yield all placements.
-    pub(in crate::runner) fn note_ignored(&mut self) {
+    pub(crate) fn note_ignored(&mut self) {
         self.needs_whole = true;
     }
 
@@ -175,7 +172,7 @@ impl IncomingList {
     ///
     /// # Errors
     /// When there is no such list, another one is arriving, or the result is too long or names a spec that did not come.
-    pub(in crate::runner) fn changes(
+    pub(crate) fn changes(
         &mut self,
         revision: Revision,
         changes: ListChanges,
@@ -231,7 +228,7 @@ impl IncomingList {
     ///
     /// # Errors
     /// When it is not part of the list that is arriving, too long, or names a spec that did not come.
-    pub(in crate::runner) fn part(
+    pub(crate) fn part(
         &mut self,
         revision: Revision,
         placements: Vec<Assignment>,

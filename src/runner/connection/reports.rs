@@ -12,27 +12,27 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use tokio::sync::watch;
 
 use crate::{
+    agents::context::RunnerServices,
     model::{
         AgentState, PlacementId,
         session::{FromRunner, PlacementReport, TELEMETRY_VERSION},
         text::without_output,
     },
-    runner::agents::context::RunnerServices,
 };
 
 /// All latest reports, by placement.
-pub(in crate::runner) type Latest = OrdMap<PlacementId, Arc<PlacementReport>>;
+pub(crate) type Latest = OrdMap<PlacementId, Arc<PlacementReport>>;
 
 /// Where agents' tasks put what they observe. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Reports {
+pub(crate) struct Reports {
     latest: watch::Sender<Latest>,
     /// How many there were.
     count: Arc<AtomicU64>,
 }
 
 impl Reports {
-    pub(in crate::runner) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             latest: watch::Sender::new(Latest::new()),
             count: Arc::default(),
@@ -40,7 +40,7 @@ impl Reports {
     }
 
     /// Puts an observation in the place of the earlier one, with the next number.
-    pub(in crate::runner) fn put(&self, mut report: PlacementReport) {
+    pub(crate) fn put(&self, mut report: PlacementReport) {
         self.latest.send_if_modified(|latest| {
             let known = latest.get(&report.placement);
             report.number = known.map_or(0, |known| known.number);
@@ -59,7 +59,7 @@ impl Reports {
     }
 
     /// Whether a placement's latest report has a final exit code, or an unknown outcome.
-    pub(in crate::runner) fn has_result(&self, placement: PlacementId) -> bool {
+    pub(crate) fn has_result(&self, placement: PlacementId) -> bool {
         let latest = self.latest.borrow();
         latest
             .get(&placement)
@@ -67,23 +67,23 @@ impl Reports {
     }
 
     /// Forgets a placement.
-    pub(in crate::runner) fn forget(&self, placement: PlacementId) {
+    pub(crate) fn forget(&self, placement: PlacementId) {
         self.latest
             .send_if_modified(|latest| latest.remove(&placement).is_some());
     }
 
-    pub(in crate::runner) fn latest(&self) -> Latest {
+    pub(crate) fn latest(&self) -> Latest {
         self.latest.borrow().clone()
     }
 
-    pub(in crate::runner) fn watch(&self) -> watch::Receiver<Latest> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Latest> {
         self.latest.subscribe()
     }
 }
 
 /// What a manager was told of.
 #[derive(Debug, Default)]
-pub(in crate::runner) struct SentReports {
+pub(crate) struct SentReports {
     latest: Latest,
     /// Whether there is more to tell.
     pub more: bool,
@@ -91,7 +91,7 @@ pub(in crate::runner) struct SentReports {
 
 impl SentReports {
     /// What `now` has that it was not told, `most` reports at most; from here on it was.
-    pub(in crate::runner) fn next(&mut self, now: &Latest, most: usize) -> Vec<PlacementReport> {
+    pub(crate) fn next(&mut self, now: &Latest, most: usize) -> Vec<PlacementReport> {
         // The maps share all unchanged nodes, which the diff skips.
         let changed = self.latest.diff(now).filter_map(|item| match item {
             DiffItem::Add(_, report) | DiffItem::Update { new: (_, report), .. } => Some(Arc::clone(report)),

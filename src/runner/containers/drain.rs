@@ -9,11 +9,9 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
+    agents::context::RunnerServices,
+    connection::reports::{Latest, Reports},
     model::{CallResponse, MAX_CALL_ANSWER_BYTES, RunnerCall, session::DEPARTURE_VERSION},
-    runner::{
-        agents::context::RunnerServices,
-        connection::reports::{Latest, Reports},
-    },
     task::spawn_boxed,
     wire,
 };
@@ -28,7 +26,7 @@ const SILENT: Duration = Duration::from_secs(10);
 const STUCK: Duration = Duration::from_secs(3);
 
 /// Signals when the runner requests a drain, and when it stops the remaining agents.
-pub(in crate::runner) struct ShutdownDrain {
+pub(crate) struct ShutdownDrain {
     /// Cancelled when the drain starts. From then on, every session requests the drain.
     pub drains: CancellationToken,
     /// Cancelled when no placement is left, or when the drain is given up.
@@ -38,7 +36,7 @@ pub(in crate::runner) struct ShutdownDrain {
 
 impl ShutdownDrain {
     /// Follows `shutdown`: at once where `within` is zero, and otherwise after a drain of so long at most.
-    pub(in crate::runner) fn after(
+    pub(crate) fn after(
         shutdown: CancellationToken,
         within: Duration,
         reports: &Reports,

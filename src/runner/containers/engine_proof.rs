@@ -13,7 +13,7 @@ const WITHOUT: &str = "cannot prove to the managers which container this runner 
 
 /// Leaves another proof in the data directory for each start. Without one managers know the runner all the same, and only
 /// not where it is.
-pub(in crate::runner) fn leave(dir: &Path) -> Option<EngineProof> {
+pub(crate) fn leave(dir: &Path) -> Option<EngineProof> {
     let mut nonce = [0; 32];
     if OsRng.try_fill_bytes(&mut nonce).is_err() {
         tracing::warn!("the system's random number generator failed: {WITHOUT}");

@@ -12,14 +12,14 @@ use nix::{
     unistd::Pid,
 };
 
-pub(in crate::runner) use crate::machine::{disk, memory_limit, memory_of_machine};
+pub(crate) use crate::machine::{disk, memory_limit, memory_of_machine};
 use crate::{
     machine::{cgroups, is_root_cgroup},
     model::{Capabilities, HostInfo, Resources},
 };
 
 /// Platform and version.
-pub(in crate::runner) fn capabilities() -> Capabilities {
+pub(crate) fn capabilities() -> Capabilities {
     Capabilities {
         platform: format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
         runner: env!("CARGO_PKG_VERSION").to_owned(),
@@ -28,7 +28,7 @@ pub(in crate::runner) fn capabilities() -> Capabilities {
 
 /// The limits of the container's control group, or what the machine has, whichever is less. `root` is
 /// `/` but in tests.
-pub(in crate::runner) fn resources(root: &Path) -> Resources {
+pub(crate) fn resources(root: &Path) -> Resources {
     let millis = |processors| u64::try_from(processors).unwrap_or(1).saturating_mul(1000);
     let allowed = millis(allowed_processors());
     let machine_memory = memory_of_machine(root).unwrap_or(0);
@@ -36,7 +36,7 @@ pub(in crate::runner) fn resources(root: &Path) -> Resources {
         cpu_millis: cpu_limit(root).map_or_else(|| millis(processors()), |limit| limit.min(allowed)),
         memory_bytes: memory_limit(root).map_or(machine_memory, |limit| limit.min(machine_memory)),
         gpus: super::inspection::gpu_count(root)
-            .min(crate::runner::isolation::gpus::visible().map_or(u64::MAX, |all| all.len() as u64)),
+            .min(crate::isolation::gpus::visible().map_or(u64::MAX, |all| all.len() as u64)),
     }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn is_disk_full(dir: &Path, was_full: bool) -> bool {
             .is_ok_and(|found| found.files_available() < factor * MIN_FREE_INODES.min(found.files() / 20))
 }
 
-pub(in crate::runner) fn number(root: &Path, file: &str) -> Option<u64> {
+pub(crate) fn number(root: &Path, file: &str) -> Option<u64> {
     fs::read_to_string(root.join(file)).ok()?.trim().parse().ok()
 }
 
@@ -105,7 +105,7 @@ pub(super) fn cpu_limit(root: &Path) -> Option<u64> {
 ///
 /// That is the mount point, unless it shows the whole machine, as with `--cgroupns host`. Then it is the container's group.
 /// Outside a container it is the nearest group with a limit, because that is what the runner offers.
-pub(in crate::runner) fn usage_cgroup(root: &Path, controller: &str) -> PathBuf {
+pub(crate) fn usage_cgroup(root: &Path, controller: &str) -> PathBuf {
     let mut below = cgroups(root, controller);
     let top = below.remove(0);
     if below.is_empty() || !is_root_cgroup(&top) {
@@ -133,7 +133,7 @@ pub(in crate::runner) fn usage_cgroup(root: &Path, controller: &str) -> PathBuf 
 /// shape belong to other containers when this is the engine's machine itself, and a container that shares another
 /// one's network has that one's files: its control group is the better word, where it tells (not with cgroup v2 in a
 /// namespace of its own).
-pub(in crate::runner) fn engine_container(root: &Path) -> Option<String> {
+pub(crate) fn engine_container(root: &Path) -> Option<String> {
     let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
     let from_mount = mounts.lines().find_map(|line| {
         let mut fields = line.split(' ').skip(3);
@@ -161,12 +161,12 @@ fn id_at_start(text: &str) -> Option<String> {
 }
 
 #[cfg(test)]
-pub(in crate::runner) mod tests {
+pub(crate) mod tests {
     use tempfile::TempDir;
 
     use super::*;
 
-    pub(in crate::runner) fn root(files: &[(&str, &str)]) -> TempDir {
+    pub(crate) fn root(files: &[(&str, &str)]) -> TempDir {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = dir.path().join(name);

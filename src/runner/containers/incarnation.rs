@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::{
+    RunnerError,
     model::{IncarnationClaim, Revision},
-    runner::RunnerError,
     security::{
         SecurityError,
         files::{self, Access},
@@ -46,7 +46,7 @@ struct IncarnationFile {
 ///
 /// # Errors
 /// When another runner has it.
-pub(in crate::runner) fn lock(dir: &Path) -> Result<Flock<File>, RunnerError> {
+pub(crate) fn lock(dir: &Path) -> Result<Flock<File>, RunnerError> {
     let path = dir.join("lock");
     let data = |source| RunnerError::Data {
         path: path.clone(),
@@ -63,7 +63,7 @@ pub(in crate::runner) fn lock(dir: &Path) -> Result<Flock<File>, RunnerError> {
 
 /// Tells locks apart; zero where the system does not say enough. While a file is open, its number and its device's are
 /// no other file's on this machine.
-pub(in crate::runner) fn number_of(lock: &File) -> u64 {
+pub(crate) fn number_of(lock: &File) -> u64 {
     let (Ok(machine), Ok(file)) = (fs::read(MACHINE), lock.metadata()) else {
         return 0;
     };
@@ -77,7 +77,7 @@ pub(in crate::runner) fn number_of(lock: &File) -> u64 {
 
 /// The incarnation claim that this runner process presents to the managers, and the file that stores it.
 #[derive(Debug)]
-pub(in crate::runner) struct Incarnation {
+pub(crate) struct Incarnation {
     file: PathBuf,
     start: IncarnationClaim,
 }
@@ -87,7 +87,7 @@ impl Incarnation {
     ///
     /// # Errors
     /// When the file is there and not usable.
-    pub(in crate::runner) fn load(dir: &Path, lock: &File) -> Result<Self, SecurityError> {
+    pub(crate) fn load(dir: &Path, lock: &File) -> Result<Self, SecurityError> {
         let file = dir.join(FILE);
         let kept = if file.exists() {
             serde_json::from_str(&files::read(&file)?).map_err(|error| SecurityError::Content {
@@ -110,7 +110,7 @@ impl Incarnation {
     ///
     /// # Errors
     /// When it can't be kept: shown all the same, it would leave a next start that can't tell whom it follows.
-    pub(in crate::runner) fn next(&mut self) -> Result<IncarnationClaim, SecurityError> {
+    pub(crate) fn next(&mut self) -> Result<IncarnationClaim, SecurityError> {
         if self.start.session == 0 && self.start.claim == 0 {
             let claim = rand::random_range(1..=u64::MAX);
             self.keep(self.start.after, claim)?;
@@ -123,7 +123,7 @@ impl Incarnation {
     ///
     /// # Errors
     /// When it can't be kept. The claim is still there.
-    pub(in crate::runner) fn admitted(&mut self, number: Revision) -> Result<(), SecurityError> {
+    pub(crate) fn admitted(&mut self, number: Revision) -> Result<(), SecurityError> {
         if (self.start.after, self.start.claim) == (number, 0) {
             return Ok(());
         }

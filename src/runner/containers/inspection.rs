@@ -14,8 +14,9 @@ use tokio::{
 
 use super::{host_info, interpreters::Interpreters, platform};
 use crate::{
+    isolation::level::Isolator,
     model::HostInfo,
-    runner::{isolation::level::Isolator, process::handle::Spawner},
+    process::handle::Spawner,
     task::{run_blocking, spawn_boxed},
 };
 
@@ -23,16 +24,16 @@ use crate::{
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The latest host information; `None` before the first inspection.
-pub(in crate::runner) type LatestHostInfo = watch::Receiver<Option<Arc<HostInfo>>>;
+pub(crate) type LatestHostInfo = watch::Receiver<Option<Arc<HostInfo>>>;
 
 /// The settings for a runner's inspections of its container.
 #[derive(Debug)]
-pub(in crate::runner) struct InspectionSettings {
+pub(crate) struct InspectionSettings {
     /// The root of the file system; tests use another directory.
     pub root: PathBuf,
     /// The runner's data directory.
     pub dir: PathBuf,
-    pub state: Arc<crate::runner::checkpoints::store::StateStore>,
+    pub state: Arc<crate::checkpoints::store::StateStore>,
     pub spawner: Spawner,
     pub separation: Isolator,
     pub boot: u64,
@@ -46,7 +47,7 @@ pub(in crate::runner) struct InspectionSettings {
 
 /// The inspection task. It is aborted when this value is dropped.
 #[derive(Debug)]
-pub(in crate::runner) struct InspectionTask {
+pub(crate) struct InspectionTask {
     pub found: LatestHostInfo,
     task: JoinHandle<()>,
 }
@@ -59,7 +60,7 @@ impl Drop for InspectionTask {
 
 impl InspectionSettings {
     /// Begins to look. Must be called inside a runtime.
-    pub(in crate::runner) fn start(self) -> InspectionTask {
+    pub(crate) fn start(self) -> InspectionTask {
         let (sender, found) = watch::channel(None);
         let task = spawn_boxed(self.run(sender));
         InspectionTask { found, task }
@@ -218,7 +219,7 @@ fn nvidia_model(root: &Path, minor: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::containers::host_info::tests::root;
+    use crate::containers::host_info::tests::root;
 
     #[test]
     fn gpus_are_the_devices_that_are_here() {

@@ -20,14 +20,12 @@ use tokio::{
 };
 
 use crate::{
-    runner::{
-        isolation::confinement::Confinement,
-        process::{
-            exec,
-            handle::{Launch, Spawner, Wiring},
-            program::{DEFAULT_PATH, find_program},
-            stray::Mark,
-        },
+    isolation::confinement::Confinement,
+    process::{
+        exec,
+        handle::{Launch, Spawner, Wiring},
+        program::{DEFAULT_PATH, find_program},
+        stray::Mark,
     },
     task::run_blocking,
 };
@@ -64,14 +62,14 @@ struct FileIdentity {
 
 /// What was found before.
 #[derive(Debug, Default)]
-pub(in crate::runner) struct Interpreters {
+pub(crate) struct Interpreters {
     known: BTreeMap<&'static str, (FileIdentity, String)>,
 }
 
 impl Interpreters {
     /// Looks for all of them; asks those that are new. `dir` is where they run, `confinement` what they are kept to,
     /// and `boot` the start of the runner that asks.
-    pub(in crate::runner) async fn find(
+    pub(crate) async fn find(
         &mut self,
         spawner: &Spawner,
         dir: &Path,

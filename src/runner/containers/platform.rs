@@ -66,7 +66,7 @@ fn musl_version(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::containers::host_info::tests::root;
+    use crate::containers::host_info::tests::root;
 
     #[test]
     fn the_c_library_is_read_from_its_file() {

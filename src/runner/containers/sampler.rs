@@ -18,8 +18,8 @@ use tokio::{
 
 use super::host_info::{self, number, usage_cgroup};
 use crate::{
+    connection::pace,
     model::{Sample, whole_millis},
-    runner::connection::pace,
     task::{run_blocking, spawn_boxed},
 };
 
@@ -30,11 +30,11 @@ const NANOS_A_TICK: u64 = 10_000_000;
 const SECTOR: u64 = 512;
 
 /// The latest sample; none before the first.
-pub(in crate::runner) type Latest = watch::Receiver<Option<Sample>>;
+pub(crate) type Latest = watch::Receiver<Option<Sample>>;
 
 /// The task that measures; it ends with this.
 #[derive(Debug)]
-pub(in crate::runner) struct Sampling {
+pub(crate) struct Sampling {
     pub latest: Latest,
     task: JoinHandle<()>,
 }
@@ -48,7 +48,7 @@ impl Drop for Sampling {
 impl Sampling {
     /// Begins to measure. `root` is `/` but in tests, `dir` the runner's data directory. Must be called
     /// inside a runtime.
-    pub(in crate::runner) fn start(root: PathBuf, dir: PathBuf) -> Self {
+    pub(crate) fn start(root: PathBuf, dir: PathBuf) -> Self {
         let (sender, latest) = watch::channel(None);
         let task = spawn_boxed(run(root, dir, sender));
         Self { latest, task }
@@ -234,7 +234,7 @@ fn network(root: &Path) -> Option<(u64, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::containers::host_info::tests::root;
+    use crate::containers::host_info::tests::root;
 
     const NETWORK: (&str, &str) = (
         "proc/self/net/dev",

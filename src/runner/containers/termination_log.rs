@@ -16,11 +16,11 @@ use crate::{
 const FILE: &str = "last-words";
 
 /// The path of the file that records why the runner exited, if there is one.
-pub(in crate::runner) struct TerminationLog(Option<PathBuf>);
+pub(crate) struct TerminationLog(Option<PathBuf>);
 
 impl TerminationLog {
     /// With those of an earlier start removed. `dir` is the data directory of an adopted runner.
-    pub(in crate::runner) fn new(dir: Option<&Path>) -> Self {
+    pub(crate) fn new(dir: Option<&Path>) -> Self {
         let path = dir.map(|dir| dir.join(FILE));
         if let Some(path) = &path {
             // There need not be any.
@@ -30,7 +30,7 @@ impl TerminationLog {
     }
 
     /// Leaves why this start ends, with the chain of causes.
-    pub(in crate::runner) fn say(&self, error: &dyn Error) {
+    pub(crate) fn say(&self, error: &dyn Error) {
         let Some(path) = &self.0 else { return };
         if let Err(error) = files::write(path, error_chain(error).as_bytes(), Access::Public) {
             tracing::warn!(%error, "cannot record why this runner is exiting");
@@ -41,7 +41,7 @@ impl TerminationLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::RunnerError;
+    use crate::RunnerError;
 
     #[test]
     fn last_words_are_those_of_this_start() {

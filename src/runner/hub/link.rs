@@ -19,7 +19,7 @@ use crate::{
         hub::{HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES, ProcessIdentity},
         session::{COMMITS_VERSION, DETACHED_VERSION},
     },
-    runner::streams::uplink::Uplink,
+    streams::uplink::Uplink,
     task::spawn_boxed,
     wire::{FramedReader, FramedWriter, WireError, streams::Stream},
 };
@@ -37,7 +37,7 @@ const UNSENT_BYTES: usize = 1 << 20;
 
 /// See the module.
 #[derive(Debug)]
-pub(in crate::runner) struct HubLink {
+pub(crate) struct HubLink {
     open: Mutex<Option<mpsc::UnboundedSender<Outgoing>>>,
     calls: AtomicU64,
     places: Arc<Semaphore>,
@@ -67,12 +67,7 @@ impl Drop for Cancel {
 
 impl HubLink {
     /// Makes a call once. Safe to cancel.
-    pub(in crate::runner) async fn call(
-        &self,
-        uplink: &Uplink,
-        stamp: ProcessIdentity,
-        call: HubCall,
-    ) -> Answer {
+    pub(crate) async fn call(&self, uplink: &Uplink, stamp: ProcessIdentity, call: HubCall) -> Answer {
         let (frames, number) = (
             self.frames(uplink).await?,
             self.calls.fetch_add(1, Ordering::Relaxed),
@@ -100,7 +95,7 @@ impl HubLink {
     }
 
     /// Says something that has no answer, if a manager is reached.
-    pub(in crate::runner) async fn tell(&self, uplink: &Uplink, frame: HubFrame) {
+    pub(crate) async fn tell(&self, uplink: &Uplink, frame: HubFrame) {
         if let Ok(frames) = self.frames(uplink).await {
             let _ = frames.send((frame, None));
         }

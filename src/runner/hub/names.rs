@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::{
+    agents::{inputs::INPUT_PREFIX, placement::DesiredPlacement},
     http::{IntoResponse, Json, Problem, Request, Response, messages::HubVerb, path::name_in},
     model::{
         AgentId, AgentSpec, InputKey, Name, NamespaceName,
@@ -21,14 +22,11 @@ use crate::{
             TopicPattern,
         },
     },
-    runner::{
-        agents::{inputs::INPUT_PREFIX, placement::DesiredPlacement},
-        streams::proxy,
-    },
+    streams::proxy,
 };
 
 /// Translates between the short and the full names of one agent. Outside a namespace, it changes nothing.
-pub(in crate::runner) struct Names {
+pub(crate) struct Names {
     spec: Arc<AgentSpec>,
     namespace: Option<NamespaceName>,
 }
@@ -54,7 +52,7 @@ struct LocalMessages {
 
 impl Names {
     /// The names under the current spec. `allow` can change while the process runs, so do not keep the result.
-    pub(in crate::runner) fn of(orders: &watch::Receiver<DesiredPlacement>) -> Self {
+    pub(crate) fn of(orders: &watch::Receiver<DesiredPlacement>) -> Self {
         Self::new(orders.borrow().spec.clone())
     }
 
@@ -81,7 +79,7 @@ impl Names {
     }
 
     /// The config or secret that the program means.
-    pub(in crate::runner) fn input(&self, key: InputKey) -> InputKey {
+    pub(crate) fn input(&self, key: InputKey) -> InputKey {
         if self.spec.inputs().any(|(named, _)| named == key) {
             return key;
         }
@@ -96,7 +94,7 @@ impl Names {
     ///
     /// # Errors
     /// `invalid_name`.
-    pub(in crate::runner) fn resolve_callee(&self, request: &mut Request<()>) -> Result<(), Problem> {
+    pub(crate) fn resolve_callee(&self, request: &mut Request<()>) -> Result<(), Problem> {
         let given: Name = name_in(request.uri(), proxy::PATH)?;
         let full = self.prefixed::<Name>(&given, '-');
         let Some(full) = full.filter(|_| !self.spec.may_call(&given) && given.parse::<AgentId>().is_err())

@@ -12,7 +12,7 @@ pub(super) fn read_table(path: &str) -> String {
 
 /// A user and its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) struct Account {
+pub(crate) struct Account {
     pub user: u32,
     pub group: u32,
 }
@@ -25,7 +25,7 @@ impl Account {
 
     /// A user by its name or number; `table` is the container's `/etc/passwd`. It is read here, because the C library's
     /// way needs parts that a static binary does not have. A number that is not in it is good, too.
-    pub(in crate::runner) fn find(asked: &str, table: &str) -> Option<Self> {
+    pub(crate) fn find(asked: &str, table: &str) -> Option<Self> {
         let number = asked.parse::<u32>().ok();
         let known = table.lines().find_map(|line| {
             let (name, account) = Self::of_line(line)?;
@@ -35,7 +35,7 @@ impl Account {
     }
 
     /// All users that a table as for [`Self::find`] names.
-    pub(in crate::runner) fn all(table: &str) -> impl Iterator<Item = Self> {
+    pub(crate) fn all(table: &str) -> impl Iterator<Item = Self> {
         table.lines().filter_map(|line| Some(Self::of_line(line)?.1))
     }
 
@@ -48,7 +48,7 @@ impl Account {
     }
 
     /// Returns its home directory in [`PASSWD`], if that exists and belongs to it. Blocks.
-    pub(in crate::runner) fn home(self) -> Option<PathBuf> {
+    pub(crate) fn home(self) -> Option<PathBuf> {
         let table = read_table(PASSWD);
         let (_, home) = Self::name_and_home(self.user, &table)?;
         let found = fs::metadata(home).ok()?;
@@ -68,7 +68,7 @@ impl Account {
     }
 
     /// As one word.
-    pub(in crate::runner) fn word(self) -> String {
+    pub(crate) fn word(self) -> String {
         format!("{}:{}", self.user, self.group)
     }
 

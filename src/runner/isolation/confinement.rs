@@ -1,7 +1,7 @@
 //! What a process gives up before it becomes an agent's program.
 //!
 //! It is decided by the runner ([`super::level`]), stands on the command line of the shim, and is done in the
-//! second step of [`crate::runner::process::exec`], by the process that it binds. What can't be given up as decided keeps the program
+//! second step of [`crate::process::exec`], by the process that it binds. What can't be given up as decided keeps the program
 //! from starting: a container's record must not say more than is so.
 
 use std::{
@@ -95,7 +95,7 @@ const SECOND_NUMBERS: u32 = 0x4000_0000;
 
 /// What a program is kept to. By default to nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::runner) struct Confinement {
+pub(crate) struct Confinement {
     /// Whom it becomes.
     pub user: Option<Account>,
     /// It has no capabilities, and can't gain any.
@@ -106,7 +106,7 @@ pub(in crate::runner) struct Confinement {
 
 impl Confinement {
     /// As arguments.
-    pub(in crate::runner) fn words(self) -> impl Iterator<Item = String> {
+    pub(crate) fn words(self) -> impl Iterator<Item = String> {
         let user = self.user.map(|user| format!("{USER}{}", user.word()));
         let flag = |is: bool, word: &str| is.then(|| word.to_owned());
         let rest = [
@@ -117,7 +117,7 @@ impl Confinement {
     }
 
     /// Takes one of [`Self::words`]; gives whether it is one.
-    pub(in crate::runner) fn take(&mut self, word: &str) -> bool {
+    pub(crate) fn take(&mut self, word: &str) -> bool {
         match word {
             UNPRIVILEGED => self.unprivileged = true,
             FILTERED => self.filtered = true,
@@ -135,7 +135,7 @@ impl Confinement {
     ///
     /// # Errors
     /// What can't be given up, and why.
-    pub(in crate::runner) fn give_up(self, groups: &BTreeSet<u32>) -> Result<(), String> {
+    pub(crate) fn give_up(self, groups: &BTreeSet<u32>) -> Result<(), String> {
         // Our own processes leave nothing to others; programs are used to this.
         umask(Mode::S_IWGRP | Mode::S_IWOTH);
         if let Some(user) = self.user {
@@ -180,7 +180,7 @@ impl Confinement {
     ///
     /// # Errors
     /// Why there is no filter.
-    pub(in crate::runner) fn filter(self) -> Result<(), String> {
+    pub(crate) fn filter(self) -> Result<(), String> {
         if !self.filtered {
             return Ok(());
         }

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::model::PlacementId;
 
 /// The variable that limits which GPUs a CUDA program sees.
-pub(in crate::runner) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
+pub(crate) const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 
 /// The devices that the runner itself is limited to, if it is. An invalid entry such as `-1` ends the list.
-pub(in crate::runner) fn visible() -> Option<Vec<String>> {
+pub(crate) fn visible() -> Option<Vec<String>> {
     // `all` is not valid here, but is often copied from `NVIDIA_VISIBLE_DEVICES`.
     let list = std::env::var(VISIBLE).ok().filter(|list| list != "all")?;
     let is_device =
@@ -23,7 +23,7 @@ pub(in crate::runner) fn visible() -> Option<Vec<String>> {
 }
 
 /// The value of [`VISIBLE`] that selects these of the runner's GPUs.
-pub(in crate::runner) fn devices(indexes: &[usize]) -> String {
+pub(crate) fn devices(indexes: &[usize]) -> String {
     let visible = visible().unwrap_or_default();
     let device = |index: &usize| visible.get(*index).cloned().unwrap_or_else(|| index.to_string());
     indexes.iter().map(device).collect::<Vec<_>>().join(",")
@@ -31,10 +31,10 @@ pub(in crate::runner) fn devices(indexes: &[usize]) -> String {
 
 /// The holder of each GPU, by index. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Gpus(Arc<Mutex<Vec<Option<PlacementId>>>>);
+pub(crate) struct Gpus(Arc<Mutex<Vec<Option<PlacementId>>>>);
 
 impl Gpus {
-    pub(in crate::runner) fn new(count: u64) -> Self {
+    pub(crate) fn new(count: u64) -> Self {
         Self(Arc::new(Mutex::new((0..count).map(|_| None).collect())))
     }
 
@@ -42,12 +42,12 @@ impl Gpus {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::runner) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
     /// Gives a placement so many that nobody else has, or none at all.
-    pub(in crate::runner) fn take(&self, id: PlacementId, count: u64) -> Option<Vec<usize>> {
+    pub(crate) fn take(&self, id: PlacementId, count: u64) -> Option<Vec<usize>> {
         let mut holders = self.lock();
         let free = (0..holders.len()).filter(|index| holders[*index].is_none());
         let taken: Vec<_> = free.take(usize::try_from(count).ok()?).collect();
@@ -58,7 +58,7 @@ impl Gpus {
     }
 
     /// Notes those that an earlier start of the runner has given away.
-    pub(in crate::runner) fn note(&self, id: PlacementId, indexes: &[usize]) {
+    pub(crate) fn note(&self, id: PlacementId, indexes: &[usize]) {
         let mut holders = self.lock();
         let given = holders
             .iter_mut()
@@ -67,7 +67,7 @@ impl Gpus {
         given.for_each(|(_, holder)| *holder = Some(id));
     }
 
-    pub(in crate::runner) fn release(&self, id: PlacementId) {
+    pub(crate) fn release(&self, id: PlacementId) {
         for holder in self.lock().iter_mut() {
             holder.take_if(|holder| *holder == id);
         }

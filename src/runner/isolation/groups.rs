@@ -6,7 +6,7 @@ use nix::unistd::{Gid, getgroups};
 
 use super::account::{Account, GROUP, PASSWD, read_table};
 
-pub(in crate::runner) struct Groups {
+pub(crate) struct Groups {
     /// The groups of `docker run --group-add`, except those of GPUs.
     added: BTreeSet<u32>,
     /// The groups that own GPU devices.
@@ -15,7 +15,7 @@ pub(in crate::runner) struct Groups {
 
 impl Groups {
     /// `inherit` says that the runner's groups were given to its container for the agents.
-    pub(in crate::runner) fn find(inherit: bool) -> Self {
+    pub(crate) fn find(inherit: bool) -> Self {
         let (gpus, roots) = (of_gpu_devices(), memberships(0));
         let own = getgroups().unwrap_or_default().into_iter().map(Gid::as_raw);
         // The engine also gives the runner root's groups in the image, such as `disk` and `wheel`.
@@ -27,7 +27,7 @@ impl Groups {
     }
 
     /// Returns the groups of an agent. As in Docker, they include its primary group.
-    pub(in crate::runner) fn of(&self, account: Account, has_gpus: bool) -> BTreeSet<u32> {
+    pub(crate) fn of(&self, account: Account, has_gpus: bool) -> BTreeSet<u32> {
         let mut groups = memberships(account.user);
         groups.insert(account.group);
         groups.extend(&self.added);

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     config::{AgentsConfig, SeparationLevel},
     model,
-    runner::process::stray,
+    process::stray,
 };
 
 /// How many users agents may be: as many as one container has agents.
@@ -36,7 +36,7 @@ const USERS: u32 = 20_000;
 const LOOK: Duration = Duration::from_secs(1);
 
 /// Where an agent works, in its placement's directory. The rest of that is the runner's.
-pub(in crate::runner) const WORK: &str = "work";
+pub(crate) const WORK: &str = "work";
 
 /// What it takes to start, stop and clean up after processes of other users.
 const NEEDED: [Capability; 6] = [
@@ -50,7 +50,7 @@ const NEEDED: [Capability; 6] = [
 
 /// Where an agent works, and as whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runner) struct Workplace {
+pub(crate) struct Workplace {
     pub dir: PathBuf,
     pub confinement: Confinement,
     /// The user that only its processes have.
@@ -59,7 +59,7 @@ pub(in crate::runner) struct Workplace {
 
 /// Assigns users to agents and decides their confinement. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Isolator {
+pub(crate) struct Isolator {
     /// The isolation in effect, as reported in the container's record.
     pub told: model::Isolation,
     users: Option<Users>,
@@ -67,7 +67,7 @@ pub(in crate::runner) struct Isolator {
 
 impl Isolator {
     /// Finds out what is possible. `home` holds the directories of all placements. Blocks.
-    pub(in crate::runner) fn find(config: &AgentsConfig, home: &Path) -> Self {
+    pub(crate) fn find(config: &AgentsConfig, home: &Path) -> Self {
         let set = |level: &str| format!("`agents.separation` is \"{level}\" in the runner's configuration");
         let mut lacks = Vec::new();
         let users = match config.separation {
@@ -92,7 +92,7 @@ impl Isolator {
     }
 
     /// What a program of this user is kept to; without one it stays the runner's user.
-    pub(in crate::runner) fn confinement(&self, user: Option<Account>) -> Confinement {
+    pub(crate) fn confinement(&self, user: Option<Account>) -> Confinement {
         Confinement {
             user,
             unprivileged: self.told.unprivileged,
@@ -101,7 +101,7 @@ impl Isolator {
     }
 
     /// What programs are kept to that are only asked for their version.
-    pub(in crate::runner) fn of_look(&self) -> Confinement {
+    pub(crate) fn of_look(&self) -> Confinement {
         self.confinement(self.users.as_ref().map(|users| Account::alone(users.ids.start)))
     }
 
@@ -109,11 +109,7 @@ impl Isolator {
     ///
     /// # Errors
     /// Why it can't be had, for a person to act on.
-    pub(in crate::runner) fn prepare(
-        &self,
-        placement: &Path,
-        asked: Option<&str>,
-    ) -> Result<Workplace, String> {
+    pub(crate) fn prepare(&self, placement: &Path, asked: Option<&str>) -> Result<Workplace, String> {
         let failed = |error: io::Error| format!("cannot prepare {}: {error}", placement.display());
         let asked = asked.map(|asked| self.named(asked)).transpose()?;
         let dir = placement.join(WORK);
@@ -169,7 +165,7 @@ impl Isolator {
     }
 
     /// The users that placements of this runner have for themselves. Blocks.
-    pub(in crate::runner) fn users_in(&self, home: &Path) -> BTreeSet<u32> {
+    pub(crate) fn users_in(&self, home: &Path) -> BTreeSet<u32> {
         let users = self.users.as_ref();
         users.map(|users| users.given(home)).unwrap_or_default()
     }

@@ -20,9 +20,9 @@ use super::{
 };
 use crate::{
     config::AgentsConfig,
+    containers::host_info,
     machine::{self, is_root_cgroup},
     model::{PlacementId, Resources},
-    runner::containers::host_info,
 };
 
 /// Where a container has its own groups, by version 1 and by version 2 of control groups.
@@ -43,7 +43,7 @@ const OVER_LIMIT: &str = "oom: the agent exceeded its `resources.memory_bytes`";
 
 /// How a process is limited. By default it is not.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::runner) struct Limit {
+pub(crate) struct Limit {
     /// The groups that it enters.
     groups: BTreeSet<PathBuf>,
     /// A group that only bounds its processes. It asked for none, so it runs also where it can't enter that.
@@ -62,7 +62,7 @@ pub(in crate::runner) struct Limit {
 
 impl Limit {
     /// As arguments.
-    pub(in crate::runner) fn arguments(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {
         let groups = self
             .groups
             .iter()
@@ -80,7 +80,7 @@ impl Limit {
     }
 
     /// Takes one of [`Self::arguments`]; gives whether it is one.
-    pub(in crate::runner) fn take(&mut self, word: &str) -> bool {
+    pub(crate) fn take(&mut self, word: &str) -> bool {
         let (name, value) = word.split_once('=').unwrap_or_default();
         match (name, value.parse()) {
             ("--cgroup", _) => _ = self.groups.insert(value.into()),
@@ -101,7 +101,7 @@ impl Limit {
     }
 
     /// Starts to poll the memory of this process's descendants, if that is how it is limited.
-    pub(in crate::runner) fn start_watch(&self) -> io::Result<()> {
+    pub(crate) fn start_watch(&self) -> io::Result<()> {
         self.watch.clone().map_or(Ok(()), MemoryWatch::start)
     }
 
@@ -109,7 +109,7 @@ impl Limit {
     ///
     /// # Errors
     /// What the system says.
-    pub(in crate::runner) fn enter(&self) -> io::Result<()> {
+    pub(crate) fn enter(&self) -> io::Result<()> {
         // When a container runs out of memory the kernel is to take an agent, not the runner. Not every user may say so.
         let _ = fs::write("/proc/self/oom_score_adj", "500");
         // The runner's systemd unit raises its priority above that of agents.
@@ -132,7 +132,7 @@ impl Limit {
     }
 
     /// For the record.
-    pub(in crate::runner) fn words(&self) -> Option<&'static str> {
+    pub(crate) fn words(&self) -> Option<&'static str> {
         match (&self.memory_group, self.memory, self.limits_cpu) {
             (Some(_), _, true) => Some("memory and CPU are limited by cgroup"),
             (Some(_), _, false) => Some("memory is limited by cgroup"),
@@ -148,7 +148,7 @@ impl Limit {
     }
 
     /// How many processes the kernel has killed for want of memory: of the agent where that is known, else of the container.
-    pub(in crate::runner) fn oom_kills(&self) -> u64 {
+    pub(crate) fn oom_kills(&self) -> u64 {
         let of = |dir: &Path| {
             ["memory.events", "memory.oom_control"]
                 .iter()
@@ -164,7 +164,7 @@ impl Limit {
     }
 
     /// Whether memory is why a process failed, and whose fault that was. `before` is [`Self::oom_kills`] at its start.
-    pub(in crate::runner) fn blame(&self, before: u64, killed: bool) -> Option<&'static str> {
+    pub(crate) fn blame(&self, before: u64, killed: bool) -> Option<&'static str> {
         if self.watch.as_ref().is_some_and(|watch| watch.kills() > 0) {
             return Some(OVER_LIMIT);
         }
@@ -190,7 +190,7 @@ fn counter(dir: &Path, file: &str, key: &str) -> Option<u64> {
 
 /// The control groups in which agents' own groups may be made.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Cgroups {
+pub(crate) struct Cgroups {
     parents: Vec<PathBuf>,
     /// Whether `RLIMIT_DATA` replaces polling where no group limits memory.
     memory_rlimit: bool,
@@ -198,7 +198,7 @@ pub(in crate::runner) struct Cgroups {
 
 impl Cgroups {
     /// Those that were configured, or else the container's own if the runner is known to be in one.
-    pub(in crate::runner) fn new(config: &AgentsConfig, in_container: bool) -> Self {
+    pub(crate) fn new(config: &AgentsConfig, in_container: bool) -> Self {
         let configured = &config.cgroups;
         let mut parents = configured.to_vec();
         if parents.is_empty() && in_container {
@@ -226,13 +226,7 @@ impl Cgroups {
 
     /// The best limits that can be had for a placement. `own_user` says that nobody else is its user. `run_dir` is a
     /// directory that is removed when its process ends.
-    pub(in crate::runner) fn limit(
-        &self,
-        id: PlacementId,
-        asked: Resources,
-        own_user: bool,
-        run_dir: &Path,
-    ) -> Limit {
+    pub(crate) fn limit(&self, id: PlacementId, asked: Resources, own_user: bool, run_dir: &Path) -> Limit {
         let made = self
             .of(id)
             .filter(|dir| dir.exists() || fs::create_dir(dir).is_ok());
@@ -264,7 +258,7 @@ impl Cgroups {
     }
 
     /// Removes a placement's groups.
-    pub(in crate::runner) fn release(&self, id: PlacementId) {
+    pub(crate) fn release(&self, id: PlacementId) {
         for dir in self.of(id) {
             // Most placements have none.
             let _ = fs::remove_dir(dir);

@@ -19,7 +19,7 @@ use nix::{
     unistd::{Gid, Pid, Uid, setfsgid, setfsuid},
 };
 
-use crate::runner::process::stray;
+use crate::process::stray;
 
 /// The polling interval while usage grows, and the one that it backs off to otherwise.
 const FAST: Duration = Duration::from_millis(10);
@@ -36,7 +36,7 @@ const CONFIRM: Duration = Duration::from_millis(100);
 type Usage = BTreeMap<i32, u64>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runner) struct MemoryWatch {
+pub(crate) struct MemoryWatch {
     pub bytes: u64,
     /// A file whose length is the number of kills. Extending it works even when its file system is full.
     pub counter: PathBuf,
@@ -44,7 +44,7 @@ pub(in crate::runner) struct MemoryWatch {
 
 impl MemoryWatch {
     /// Watches the descendants of this process until it exits. Blocks all signals in the calling thread.
-    pub(in crate::runner) fn start(self) -> io::Result<()> {
+    pub(crate) fn start(self) -> io::Result<()> {
         // The new thread inherits the mask, and so does not take the shim's signals.
         SigSet::all().thread_block()?;
         thread::Builder::new().spawn(move || self.run()).map(drop)
@@ -109,7 +109,7 @@ fn total(usage: &Usage) -> u64 {
 }
 
 /// The resident anonymous and shared memory of all descendants of `root`, in bytes.
-pub(in crate::runner) fn resident_below(root: Pid) -> u64 {
+pub(crate) fn resident_below(root: Pid) -> u64 {
     total(&measure(root, resident))
 }
 

@@ -26,7 +26,7 @@ const MARK: &str = "Quorate agent";
 const DROP_INS: &str = "/run/userdb";
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::runner) enum UserDb {
+pub(crate) enum UserDb {
     /// A container's `/etc/passwd` and `/etc/group`.
     Files,
     /// systemd's user records. Outside a container, `/etc` is left alone.
@@ -35,7 +35,7 @@ pub(in crate::runner) enum UserDb {
 
 impl UserDb {
     /// Returns the database that can be used here, without its stale entries.
-    pub(in crate::runner) fn open(in_container: bool) -> Option<Self> {
+    pub(crate) fn open(in_container: bool) -> Option<Self> {
         let has_systemd = |line: &str| line.starts_with("passwd:") && line.contains("systemd");
         let db = match in_container {
             true => Self::Files,
@@ -49,7 +49,7 @@ impl UserDb {
     }
 
     /// Adds a user and its group, unless they are there already.
-    pub(in crate::runner) fn add(self, id: u32, home: &Path) {
+    pub(crate) fn add(self, id: u32, home: &Path) {
         let home = home.to_str().filter(|home| !home.contains([':', '\n']));
         update(|| match (self, home) {
             (_, None) => Err(io::Error::other("`data_dir` is not a valid home directory")),
@@ -59,7 +59,7 @@ impl UserDb {
     }
 
     /// Removes the agents' users whose home directory matches.
-    pub(in crate::runner) fn remove(self, matches: &dyn Fn(&Path) -> bool) {
+    pub(crate) fn remove(self, matches: &dyn Fn(&Path) -> bool) {
         update(|| match self {
             Self::Files => remove_lines(matches),
             Self::Systemd => remove_records(matches),

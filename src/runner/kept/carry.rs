@@ -18,29 +18,27 @@ use super::{
     local_checkpoint,
 };
 use crate::{
-    model::{AgentSpec, AgentState, Checkpoint, ReplicaId},
-    runner::{
-        agents::{
-            context::RunnerServices,
-            placement::{Actor, DesiredPlacement},
-        },
-        blocking,
-        bundles::copy,
-        checkpoints::{
-            checkpoint,
-            marker::Marker,
-            store::{DIR, ignore_absent},
-        },
-        isolation::level::WORK,
-        saves::{saver::Saver, scan::files},
+    agents::{
+        context::RunnerServices,
+        placement::{Actor, DesiredPlacement},
     },
+    blocking,
+    bundles::copy,
+    checkpoints::{
+        checkpoint,
+        marker::Marker,
+        store::{DIR, ignore_absent},
+    },
+    isolation::level::WORK,
+    model::{AgentSpec, AgentState, Checkpoint, ReplicaId},
+    saves::{saver::Saver, scan::files},
 };
 
 impl Actor {
     /// Moves the files of a placement whose last process has exited. Returns the order with which to save them.
     ///
     /// The placement's directory is deleted when it ends, so this retries until it succeeds or the order changes.
-    pub(in crate::runner) async fn carry_over(&self, order: &DesiredPlacement) -> Option<DesiredPlacement> {
+    pub(crate) async fn carry_over(&self, order: &DesiredPlacement) -> Option<DesiredPlacement> {
         let mut pauses = checkpoint::PAUSES;
         loop {
             match self.try_carry_over(order).await {

@@ -13,7 +13,7 @@ use std::{
 
 use rustix::fs::FileType;
 
-use crate::runner::{
+use crate::{
     checkpoints::{ownership::give, store::ignore_absent},
     isolation::account::Account,
     saves::scan::files,

@@ -17,9 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use super::dir::Dir;
 use crate::{
+    bundles::copy::PACKAGES,
     model::{BundleId, FILES_NOTE, Generation, text::sanitize},
-    runner::{bundles::copy::PACKAGES, saves::scan::files},
     save_format::content_hash,
+    saves::scan::files,
 };
 
 const FILE: &str = "code.index";
@@ -28,7 +29,7 @@ const FILE: &str = "code.index";
 const MAX_BYTES: u64 = 96 << 20;
 
 /// The target of the link that stands for a deleted entry in a save.
-pub(in crate::runner) const DELETED: &str = "/.quorate-deleted";
+pub(crate) const DELETED: &str = "/.quorate-deleted";
 
 /// The files that a note names. A replica's whole reason has 512 characters.
 const NAMED: usize = 3;
@@ -37,7 +38,7 @@ const NAMED: usize = 3;
 const DATABASE_SUFFIXES: [&str; 4] = ["-shm", "-wal", "-journal", ""];
 
 /// Whether a path in a save is that of the index.
-pub(in crate::runner) fn is_saved_at(path: &Path) -> bool {
+pub(crate) fn is_saved_at(path: &Path) -> bool {
     path.strip_prefix(super::SAVED_FILES) == Ok(Path::new(FILE))
 }
 
@@ -57,7 +58,7 @@ pub(super) enum Original {
 
 /// This is a stored format, in postcard. A later version may append data to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runner) struct Index {
+pub(crate) struct Index {
     /// Absent during a deploy.
     pub(super) bundle: Option<BundleId>,
     /// The entries of each directory, by its path.

@@ -20,17 +20,15 @@ use super::{
     scope::BYTECODE,
 };
 use crate::{
-    model::{AgentSpec, BundleId, Generation},
-    runner::{
-        agents::removal,
-        checkpoints::{
-            flush::{Flush, sync_dir},
-            ownership,
-            store::{DIR, entries, ignore_absent},
-        },
-        isolation::account::Account,
-        saves::scan::files,
+    agents::removal,
+    checkpoints::{
+        flush::{Flush, sync_dir},
+        ownership,
+        store::{DIR, entries, ignore_absent},
     },
+    isolation::account::Account,
+    model::{AgentSpec, BundleId, Generation},
+    saves::scan::files,
 };
 
 /// Exists beside `files` once the code has the bundle's files too. It is in no save.
@@ -39,7 +37,7 @@ pub(super) const COMPLETE: &str = "code.complete";
 const SCRATCH: &str = "scratch";
 
 /// One start of a replica.
-pub(in crate::runner) struct Layout<'a> {
+pub(crate) struct Layout<'a> {
     /// The parent of its state directory. Only the runner can enter it.
     pub entry: &'a Path,
     pub spec: &'a AgentSpec,
@@ -52,7 +50,7 @@ pub(in crate::runner) struct Layout<'a> {
 }
 
 impl Layout<'_> {
-    pub(in crate::runner) fn prepare(&self) -> io::Result<()> {
+    pub(crate) fn prepare(&self) -> io::Result<()> {
         let (used, saved) = (self.entry.join(FILES), self.entry.join(DIR).join(SAVED_FILES));
         let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
         if !is_dir(&used) {
@@ -160,7 +158,7 @@ pub(super) fn open_files(entry: &Path) -> io::Result<Dir> {
 }
 
 /// The clauses about its files in the reason of a running replica.
-pub(in crate::runner) fn notes(files: &Path) -> impl Iterator<Item = String> + use<> {
+pub(crate) fn notes(files: &Path) -> impl Iterator<Item = String> + use<> {
     Dir::open(files)
         .and_then(|files| Index::read(&files))
         .unwrap_or_default()
@@ -168,7 +166,7 @@ pub(in crate::runner) fn notes(files: &Path) -> impl Iterator<Item = String> + u
 }
 
 /// Whether the `files` in `entry` may have anything that their replica wrote.
-pub(in crate::runner) fn has_own_files(entry: &Path) -> bool {
+pub(crate) fn has_own_files(entry: &Path) -> bool {
     let files = entry.join(FILES);
     let has_own_code = || {
         is_written(

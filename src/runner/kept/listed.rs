@@ -16,7 +16,7 @@ use super::{
     dir::Dir,
     index::{database_files, name_of},
 };
-use crate::runner::{
+use crate::{
     bundles::kept_files::KeptFiles,
     checkpoints::store::{DIR, ignore_absent},
     isolation::account::Account,

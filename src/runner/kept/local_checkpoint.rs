@@ -11,19 +11,17 @@ use tokio::time::{Instant, timeout};
 
 use super::dir::Dir;
 use crate::{
-    http::Problem,
-    model::{Blob, Precondition, Revision, digest},
-    runner::{
-        blocking,
-        checkpoints::{
-            checkpoint::{CheckpointFile, SAVED_WITHIN, outcome_unknown, unexpected_version},
-            ownership::give,
-        },
-        isolation::account::Account,
+    blocking,
+    checkpoints::{
+        checkpoint::{CheckpointFile, SAVED_WITHIN, outcome_unknown, unexpected_version},
+        ownership::give,
     },
+    http::Problem,
+    isolation::account::Account,
+    model::{Blob, Precondition, Revision, digest},
 };
 
-pub(in crate::runner) const FILE: &str = "checkpoint";
+pub(crate) const FILE: &str = "checkpoint";
 const VERSION: &str = "checkpoint.version";
 
 /// Opens the checkpoint in a replica's `files`, and returns it with its version. Blocks.
@@ -39,12 +37,7 @@ fn open(files: &Path) -> io::Result<Option<(Revision, File)>> {
 }
 
 /// Moves a file into a replica's `files` as its checkpoint. Blocks.
-pub(in crate::runner) fn store(
-    files: &Path,
-    from: &Path,
-    version: Revision,
-    owner: Option<Account>,
-) -> io::Result<()> {
+pub(crate) fn store(files: &Path, from: &Path, version: Revision, owner: Option<Account>) -> io::Result<()> {
     let (files, file) = (Dir::open(files)?, File::open(from)?);
     file.set_permissions(Permissions::from_mode(0o400))?;
     give(from, owner)?;
@@ -56,7 +49,7 @@ pub(in crate::runner) fn store(
 
 impl CheckpointFile {
     /// The version, the content and the size of the checkpoint that the local API returns.
-    pub(in crate::runner) async fn read(&self) -> Result<Option<(Revision, tokio::fs::File, u64)>, String> {
+    pub(crate) async fn read(&self) -> Result<Option<(Revision, tokio::fs::File, u64)>, String> {
         let Some(files) = self.kept_files() else {
             let Some((latest, file)) = self.provide().await? else {
                 return Ok(None);
@@ -73,7 +66,7 @@ impl CheckpointFile {
     }
 
     /// Stores the file `sent` as the checkpoint, and returns its version once a save has it. The caller holds the turn.
-    pub(in crate::runner) async fn save_as_file(
+    pub(crate) async fn save_as_file(
         &self,
         files: PathBuf,
         sent: PathBuf,

@@ -27,8 +27,7 @@ use super::{
     scope::BYTECODE,
 };
 use crate::{
-    model::Generation,
-    runner::{agents::removal, bundles::copy, isolation::account::Account, saves::scan::files},
+    agents::removal, bundles::copy, isolation::account::Account, model::Generation, saves::scan::files,
 };
 
 /// The most deploys whose replaced files are retained.

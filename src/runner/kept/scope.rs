@@ -22,18 +22,18 @@ use super::{
 };
 use crate::{
     model::{AgentSpec, BundleId},
-    runner::saves::scan::files,
+    saves::scan::files,
 };
 
 pub(super) const BYTECODE: &str = "__pycache__";
 
 /// The file that [marks a directory as a cache](https://bford.info/cachedir/), and its first bytes.
-pub(in crate::runner) const CACHE_TAG: &str = "CACHEDIR.TAG";
+pub(crate) const CACHE_TAG: &str = "CACHEDIR.TAG";
 const CACHE_SIGNATURE: [u8; 43] = *b"Signature: 8a477f597d28d172789f06886806bc55";
 
 /// The default is the state directory alone.
 #[derive(Default)]
-pub(in crate::runner) struct Scope {
+pub(crate) struct Scope {
     /// The canonical path of the replica's `files`.
     files: Option<PathBuf>,
     volumes: Vec<Volume>,
@@ -50,7 +50,7 @@ fn below<'a>(path: &'a Path, dir: &str) -> Option<&'a Path> {
 
 impl Scope {
     /// The scope of a replica whose directories in `entry` are prepared. Blocks.
-    pub(in crate::runner) fn of(
+    pub(crate) fn of(
         spec: &AgentSpec,
         entry: &Path,
         bundle: impl Fn(BundleId) -> PathBuf,
@@ -78,18 +78,18 @@ impl Scope {
         })
     }
 
-    pub(in crate::runner) fn has_volumes(&self) -> bool {
+    pub(crate) fn has_volumes(&self) -> bool {
         !self.volumes.is_empty()
     }
 
     /// The name and the canonical path of each directory that appears at the top of a save.
-    pub(in crate::runner) fn places(&self) -> impl Iterator<Item = (&Path, &Path)> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = (&Path, &Path)> {
         let files = self.files.iter().map(|path| (Path::new(SAVED_FILES), &**path));
         files.chain(self.volumes.iter().map(|one| (&*one.name, &*one.path)))
     }
 
     /// The `openat` argument for an entry: its name, or an absolute path for one of the places.
-    pub(in crate::runner) fn locate(&self, path: &Path) -> OsString {
+    pub(crate) fn locate(&self, path: &Path) -> OsString {
         let files = self
             .files
             .as_ref()
@@ -105,7 +105,7 @@ impl Scope {
     }
 
     /// Opens the directory that has `path`.
-    pub(in crate::runner) fn open_parent(&self, root: &File, path: &Path) -> io::Result<Option<File>> {
+    pub(crate) fn open_parent(&self, root: &File, path: &Path) -> io::Result<Option<File>> {
         let mut names = path.iter();
         let (Some(top), rest) = (names.next(), names.as_path()) else {
             return Ok(None);
@@ -120,7 +120,7 @@ impl Scope {
     }
 
     /// The sorted names that a directory has, or that it may have in a save.
-    pub(in crate::runner) fn list(&self, dir: &File, path: &Path) -> io::Result<Vec<OsString>> {
+    pub(crate) fn list(&self, dir: &File, path: &Path) -> io::Result<Vec<OsString>> {
         let mut names = files::list(dir)?;
         let places = self.places().filter(|_| path.as_os_str().is_empty());
         names.extend(places.map(|(name, _)| name.into()));
@@ -136,7 +136,7 @@ impl Scope {
     }
 
     /// Whether an entry is saved with its owner.
-    pub(in crate::runner) fn is_in_volume(&self, path: &Path) -> bool {
+    pub(crate) fn is_in_volume(&self, path: &Path) -> bool {
         self.has_volumes() && volumes::is_in_volume(path)
     }
 
@@ -152,7 +152,7 @@ impl Scope {
     }
 
     /// Whether an entry is left out because of its path.
-    pub(in crate::runner) fn excludes(&self, path: &Path, is_dir: bool) -> bool {
+    pub(crate) fn excludes(&self, path: &Path, is_dir: bool) -> bool {
         let Some(inner) = self.optional(path) else {
             return self.volumes.iter().any(|one| one.excludes(path));
         };
@@ -169,7 +169,7 @@ impl Scope {
     }
 
     /// Whether an open directory is left out because it has a cache tag.
-    pub(in crate::runner) fn is_cache(&self, dir: &File, path: &Path) -> bool {
+    pub(crate) fn is_cache(&self, dir: &File, path: &Path) -> bool {
         let (tag, mut start) = (
             || files::open(dir, OsStr::new(CACHE_TAG), FileType::RegularFile),
             [0; 43],
@@ -185,12 +185,12 @@ impl Scope {
         self.index.get(below(path, CODE)?)
     }
 
-    pub(in crate::runner) fn is_bundled(&self, path: &Path) -> bool {
+    pub(crate) fn is_bundled(&self, path: &Path) -> bool {
         self.original(path).is_some()
     }
 
     /// Whether a file or a link is left out because the bundle has the same, or each start creates it.
-    pub(in crate::runner) fn is_original(&self, parent: &File, path: &Path, stat: &Stat) -> io::Result<bool> {
+    pub(crate) fn is_original(&self, parent: &File, path: &Path, stat: &Stat) -> io::Result<bool> {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink && path.iter().count() == 1 {
             return Ok(is_alias(&Dir(parent.try_clone()?), path));
         }
@@ -219,7 +219,7 @@ impl Scope {
     }
 
     /// The other bundled files of the database that a written file would belong to. They are saved together with it.
-    pub(in crate::runner) fn companions(&self, path: &Path) -> Vec<PathBuf> {
+    pub(crate) fn companions(&self, path: &Path) -> Vec<PathBuf> {
         let all = below(path, CODE)
             .map(|_| database_files(path))
             .into_iter()
@@ -228,7 +228,7 @@ impl Scope {
     }
 
     /// Whether a file that was just restored still has its saved content, because preparing the directories never replaces it.
-    pub(in crate::runner) fn is_as_restored(&self, path: &Path) -> bool {
+    pub(crate) fn is_as_restored(&self, path: &Path) -> bool {
         match below(path, CODE) {
             Some(inner) => !self.is_bundled(path) && !is_listed(&self.kept, inner),
             None => !path.starts_with(SAVED_FILES) || below(path, HOME).is_some(),

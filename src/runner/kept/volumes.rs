@@ -22,11 +22,12 @@ use rustix::fs::{FileType, syncfs};
 
 use super::dir::Dir;
 use crate::{
+    agents::removal,
     archive::{self, Kind},
+    checkpoints::store::ignore_absent,
     model::{
         AgentKind, AgentSpec, IMAGE_VOLUMES_FILE, Mount, MountKind, RESTORE_DIR, RESTORE_PENDING, error_chain,
     },
-    runner::{agents::removal, checkpoints::store::ignore_absent},
 };
 
 /// The start of a volume's name in a save.
@@ -34,12 +35,12 @@ const PREFIX: &str = ".quorate-volume.";
 
 const UNPACKED: &str = "unpacked";
 
-pub(in crate::runner) fn is_in_volume(path: &Path) -> bool {
+pub(crate) fn is_in_volume(path: &Path) -> bool {
     path.as_os_str().as_bytes().starts_with(PREFIX.as_bytes())
 }
 
 /// A mounted volume.
-pub(in crate::runner) struct Volume {
+pub(crate) struct Volume {
     /// Its name in a save.
     pub name: PathBuf,
     /// Its canonical path.
@@ -78,7 +79,7 @@ fn mounts(spec: &AgentSpec) -> io::Result<Vec<Mount>> {
 ///
 /// # Errors
 /// If a job would write to a volume that its service has yet to restore.
-pub(in crate::runner) fn cancel_restores(spec: &AgentSpec) -> io::Result<()> {
+pub(crate) fn cancel_restores(spec: &AgentSpec) -> io::Result<()> {
     let is_unsaved =
         |one: &&Mount| one.kind == MountKind::Volume && !one.read_only && !spec.saves_volume(one);
     // A container of version 0.3 has no list of its image's volumes, and no marks.
@@ -113,7 +114,7 @@ fn ignore_denied(result: io::Result<()>) -> io::Result<()> {
 }
 
 impl Volume {
-    pub(in crate::runner) fn all_saved(spec: &AgentSpec) -> io::Result<Vec<Self>> {
+    pub(crate) fn all_saved(spec: &AgentSpec) -> io::Result<Vec<Self>> {
         if !spec.keeps_files() || spec.container.is_none() {
             return Ok(Vec::new());
         }
@@ -133,7 +134,7 @@ impl Volume {
         Ok(all)
     }
 
-    pub(in crate::runner) fn open(mount: &Mount, points: &[PathBuf]) -> io::Result<Self> {
+    pub(crate) fn open(mount: &Mount, points: &[PathBuf]) -> io::Result<Self> {
         // The trailing slash makes this fail for anything but a directory.
         let dir = Dir(File::open(format!("{}/", mount.target))?);
         let path = fs::read_link(format!("/proc/self/fd/{}", dir.0.as_raw_fd()))?;
@@ -167,7 +168,7 @@ impl Volume {
             .is_ok_and(|inner| self.foreign.iter().any(|one| one == inner))
     }
 
-    pub(in crate::runner) fn is_new(&self) -> io::Result<bool> {
+    pub(crate) fn is_new(&self) -> io::Result<bool> {
         Ok(self.dir.kind(RESTORE_DIR)? == Some(FileType::Directory)
             && Dir::open(&self.dir.at(RESTORE_DIR))?
                 .kind(RESTORE_PENDING)?
@@ -175,7 +176,7 @@ impl Volume {
     }
 
     /// Marks the volume as new, so that the next start replaces its files.
-    pub(in crate::runner) fn mark_for_restore(&self) -> io::Result<()> {
+    pub(crate) fn mark_for_restore(&self) -> io::Result<()> {
         if self
             .dir
             .kind(RESTORE_DIR)?
@@ -188,7 +189,7 @@ impl Volume {
     }
 
     /// Fills a new volume from an archive of its part of a save. If that is empty, the volume keeps its first files.
-    pub(in crate::runner) fn restore(&self, from: impl Read) -> io::Result<()> {
+    pub(crate) fn restore(&self, from: impl Read) -> io::Result<()> {
         let own = Dir::open(&self.dir.at(RESTORE_DIR))?;
         let (unpacked, root) = (own.at(UNPACKED), own.at(UNPACKED).join(&self.name));
         if own.kind(UNPACKED)? == Some(FileType::Directory) {

@@ -21,21 +21,21 @@ use nix::{
 
 /// An instant, measured as the time since the machine booted. The default is the boot itself, which is always in the past.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::runner) struct BootInstant(pub Duration);
+pub(crate) struct BootInstant(pub Duration);
 
 impl BootInstant {
     /// This moment. Without a clock all moments have passed.
-    pub(in crate::runner) fn now() -> Self {
+    pub(crate) fn now() -> Self {
         Self(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from))
     }
 
     /// How long it is until this moment; zero when it has passed.
-    pub(in crate::runner) fn left(self) -> Duration {
+    pub(crate) fn left(self) -> Duration {
         self.0.saturating_sub(Self::now().0)
     }
 
     /// Whether it has passed.
-    pub(in crate::runner) fn has_passed(self) -> bool {
+    pub(crate) fn has_passed(self) -> bool {
         self <= Self::now()
     }
 }
@@ -50,20 +50,20 @@ impl Add<Duration> for BootInstant {
 
 /// Wakes a thread at a moment, also when the machine slept over it: then as soon as it is awake.
 #[derive(Debug)]
-pub(in crate::runner) struct Alarm(TimerFd);
+pub(crate) struct Alarm(TimerFd);
 
 impl Alarm {
     /// One that is not set.
     ///
     /// # Errors
     /// When this process has too many files open.
-    pub(in crate::runner) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
         Ok(Self(timer))
     }
 
     /// Sets it anew, for whoever waits already as well. At a moment that has passed it goes off at once.
-    pub(in crate::runner) fn set(&self, at: BootInstant) -> io::Result<()> {
+    pub(crate) fn set(&self, at: BootInstant) -> io::Result<()> {
         // Zero would switch it off, and what is further away than the kernel can count will not be waited for.
         let at =
             at.0.clamp(Duration::from_nanos(1), Duration::from_secs(u32::MAX.into()));
@@ -72,7 +72,7 @@ impl Alarm {
     }
 
     /// Waits until it goes off.
-    pub(in crate::runner) fn wait(&self) -> io::Result<()> {
+    pub(crate) fn wait(&self) -> io::Result<()> {
         Ok(self.0.wait()?)
     }
 }

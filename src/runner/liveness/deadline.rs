@@ -1,7 +1,7 @@
 //! Until when exclusive agents may act, where their shims can read it.
 //!
 //! A runner may stand still, stopped or starved, while its agents go on. So the end of the lease is in
-//! memory that it shares with the shims ([`crate::runner::process::shim`]), and each of them holds its agent to it by
+//! memory that it shares with the shims ([`crate::process::shim`]), and each of them holds its agent to it by
 //! itself. A shim looks when the end it knows of has come: renewals wake nobody.
 //!
 //! Both sides go by one clock ([`BootInstant`]), which goes on while the machine is suspended.
@@ -18,14 +18,14 @@ const NOTICE_AT: u64 = 16;
 
 /// The runner's side.
 #[derive(Debug)]
-pub(in crate::runner) struct Deadline(File);
+pub(crate) struct Deadline(File);
 
 impl Deadline {
     /// Opens it, and leaves what an earlier start has written: its agents may act until then. An empty one has passed.
     ///
     /// # Errors
     /// When the file can't be made.
-    pub(in crate::runner) fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         File::options()
             .read(true)
             .write(true)
@@ -36,7 +36,7 @@ impl Deadline {
     }
 
     /// Agents may act until then.
-    pub(in crate::runner) fn set(&self, BootInstant(at): BootInstant) {
+    pub(crate) fn set(&self, BootInstant(at): BootInstant) {
         if let Err(error) = self.write(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)) {
             // Then the last end that was written holds, which is earlier.
             tracing::warn!(%error, "cannot pass the lease expiry time to the agents' shim processes");
@@ -59,21 +59,21 @@ impl Deadline {
 
 /// The shim's side.
 #[derive(Debug)]
-pub(in crate::runner) struct LeaseEnd(File);
+pub(crate) struct LeaseEnd(File);
 
 impl LeaseEnd {
     /// Reads from here, where a runner put it.
-    pub(in crate::runner) fn of(memory: File) -> Self {
+    pub(crate) fn of(memory: File) -> Self {
         Self(memory)
     }
 
     /// Until when the agent may act; what can't be read has passed.
-    pub(in crate::runner) fn read(&self) -> BootInstant {
+    pub(crate) fn read(&self) -> BootInstant {
         BootInstant(self.at().unwrap_or_default())
     }
 
     /// How long before the end the agent gets its stop signal. Call it before [`Self::read`].
-    pub(in crate::runner) fn notice(&self) -> Duration {
+    pub(crate) fn notice(&self) -> Duration {
         let mut millis = [0; 4];
         let read = self.0.read_exact_at(&mut millis, NOTICE_AT);
         Duration::from_millis(read.map_or(0, |()| u32::from_ne_bytes(millis).into()))

@@ -20,14 +20,14 @@ use super::{
     boot_instant::{Alarm, BootInstant},
     deadline::{Deadline, LeaseEnd},
 };
-use crate::runner::process::handle::kill_all;
+use crate::process::handle::kill_all;
 
 /// Before the alarm is asked again after an error.
 const LOOK: Duration = Duration::from_millis(10);
 
 /// Cheap to clone; its thread ends with the last clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Fence(Arc<Handle>);
+pub(crate) struct Fence(Arc<Handle>);
 
 #[derive(Debug)]
 struct Handle {
@@ -104,7 +104,7 @@ impl Fence {
     ///
     /// # Errors
     /// When the system has no thread, memory or timer to give.
-    pub(in crate::runner) fn start(path: &Path) -> io::Result<Self> {
+    pub(crate) fn start(path: &Path) -> io::Result<Self> {
         let deadline = Deadline::open(path)?;
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
@@ -125,7 +125,7 @@ impl Fence {
     }
 
     /// Exclusive agents may act until then. A lease is never taken back: it runs out.
-    pub(in crate::runner) fn set(&self, until: BootInstant) {
+    pub(crate) fn set(&self, until: BootInstant) {
         self.0.deadline.set(until);
         self.0.shared.change(|state| state.until = until);
     }
@@ -136,12 +136,12 @@ impl Fence {
     }
 
     /// Where a shim reads the end of the lease.
-    pub(in crate::runner) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0.path
     }
 
     /// Ends this shim's agent with the lease, or at once if there is none, until the guard is dropped.
-    pub(in crate::runner) fn guard(&self, keeper: i32) -> FenceGuard {
+    pub(crate) fn guard(&self, keeper: i32) -> FenceGuard {
         self.0.shared.change(|state| {
             state.keepers.insert(keeper);
         });
@@ -154,7 +154,7 @@ impl Fence {
 
 /// One agent's registration with the lease watchdog. It lasts until the guard is dropped.
 #[derive(Debug)]
-pub(in crate::runner) struct FenceGuard {
+pub(crate) struct FenceGuard {
     shared: Arc<Shared>,
     keeper: i32,
 }

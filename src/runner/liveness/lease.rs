@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::{sync::watch, time::sleep};
 
 use super::{boot_instant::BootInstant, fence::Fence};
-use crate::runner::connection::pace::HEARTBEAT;
+use crate::connection::pace::HEARTBEAT;
 
 /// How long before the end of a lease agents get their stop signal. It leaves time for two heartbeats.
 fn notice(lease: Duration) -> Duration {
@@ -57,18 +57,18 @@ impl LeaseState {
 
 /// The lease as the session sees it. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Lease {
+pub(crate) struct Lease {
     terms: watch::Sender<LeaseState>,
     fence: Fence,
 }
 
 /// The late acknowledgement of a lease that has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::runner) struct Lapsed;
+pub(crate) struct Lapsed;
 
 impl Lease {
     /// None yet; `fence` ends its agents when it ends.
-    pub(in crate::runner) fn new(fence: Fence) -> Self {
+    pub(crate) fn new(fence: Fence) -> Self {
         Self {
             terms: watch::Sender::new(LeaseState::default()),
             fence,
@@ -76,12 +76,12 @@ impl Lease {
     }
 
     /// Another one, that has not begun.
-    pub(in crate::runner) fn anew(&self) -> Self {
+    pub(crate) fn anew(&self) -> Self {
         Self::new(self.fence.clone())
     }
 
     /// What ends exclusive agents with this lease.
-    pub(in crate::runner) fn fence(&self) -> &Fence {
+    pub(crate) fn fence(&self) -> &Fence {
         &self.fence
     }
 
@@ -100,12 +100,12 @@ impl Lease {
     }
 
     /// A new session is open. A lease that goes on is kept; any other begins anew, with a new list.
-    pub(in crate::runner) fn open(&self) {
+    pub(crate) fn open(&self) {
         self.change(|terms| terms.open(BootInstant::now()));
     }
 
     /// A list of agents that was read after the session opened is in effect.
-    pub(in crate::runner) fn list_taken(&self) {
+    pub(crate) fn list_taken(&self) {
         self.change(|terms| terms.fresh = true);
     }
 
@@ -113,7 +113,7 @@ impl Lease {
     ///
     /// # Errors
     /// [`Lapsed`] when the lease had ended before; nothing is changed.
-    pub(in crate::runner) fn renew(&self, sent: BootInstant, fence_after: Duration) -> Result<(), Lapsed> {
+    pub(crate) fn renew(&self, sent: BootInstant, fence_after: Duration) -> Result<(), Lapsed> {
         let mut result = Ok(());
         self.change(|terms| {
             result = terms.renew(sent + fence_after, BootInstant::now());
@@ -123,17 +123,17 @@ impl Lease {
     }
 
     /// Whether exclusive agents may act now.
-    pub(in crate::runner) fn live(&self) -> bool {
+    pub(crate) fn live(&self) -> bool {
         self.terms.borrow().live(BootInstant::now())
     }
 
     /// Whether a new process would not be told to stop right away.
-    pub(in crate::runner) fn allows_start(&self) -> bool {
+    pub(crate) fn allows_start(&self) -> bool {
         self.terms.borrow().allows_start()
     }
 
     /// Waits until [`Self::allows_start`].
-    pub(in crate::runner) async fn start_allowed(&self) {
+    pub(crate) async fn start_allowed(&self) {
         // The sender lives in `self`, so the wait can't fail.
         let _ = self
             .terms
@@ -143,14 +143,14 @@ impl Lease {
     }
 
     /// Waits until exclusive agents may act.
-    pub(in crate::runner) async fn begun(&self) {
+    pub(crate) async fn begun(&self) {
         let mut terms = self.terms.subscribe();
         // The sender lives in `self`, so the wait can't fail.
         let _ = terms.wait_for(|terms| terms.live(BootInstant::now())).await;
     }
 
     /// Waits until exclusive agents must not act any more.
-    pub(in crate::runner) async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         planted!(LeaseNotKept => std::future::pending::<()>().await);
         let mut terms = self.terms.subscribe();
         loop {

@@ -2,7 +2,7 @@
 //!
 //! Two steps of the same binary. The first stays, as the agent's shim ([`super::shim`]). It
 //! starts the second, `runner-exec --program SHIM_PID [OPTION…] -- …`, which gives up what an agent must not have
-//! ([`crate::runner::isolation::confinement`]), ties its own life to the shim's and then becomes the program. The kernel keeps the
+//! ([`crate::isolation::confinement`]), ties its own life to the shim's and then becomes the program. The kernel keeps the
 //! tie over `exec` (unless the program is set-uid), so no program outlives its shim: an unsupervised copy would be
 //! one nobody can stop.
 //!
@@ -29,8 +29,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{shim, shim_link::ShimExit, start_errors, stray::Mark};
 use crate::{
+    isolation::{confinement::Confinement, limits::Limit},
     model::OutputPolicy,
-    runner::isolation::{confinement::Confinement, limits::Limit},
 };
 
 /// The hidden subcommand that leads here.
@@ -53,12 +53,12 @@ pub(super) const RUNNER_GONE: i32 = 125;
 
 /// What the runner tells both steps, on their command lines.
 #[derive(Debug, Clone, Default)]
-pub(in crate::runner) struct Options {
+pub(crate) struct Options {
     pub confinement: Confinement,
     /// The supplementary groups of the user in `confinement`.
     pub groups: BTreeSet<u32>,
     pub limit: Limit,
-    /// The file with the end of the lease ([`crate::runner::liveness::deadline`]).
+    /// The file with the end of the lease ([`crate::liveness::deadline`]).
     pub lease: Option<PathBuf>,
     /// The directory of the log. A shim that has one also has a shim link, and outlives its runner.
     pub log: Option<PathBuf>,
@@ -69,7 +69,7 @@ pub(in crate::runner) struct Options {
 
 impl Options {
     /// As arguments.
-    pub(in crate::runner) fn words(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn words(&self) -> impl Iterator<Item = String> {
         let path = |name, path: &PathBuf| format!("--{name}={}", path.display());
         let own = [
             self.lease.as_ref().map(|file| path("lease", file)),

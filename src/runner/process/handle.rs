@@ -46,8 +46,8 @@ use super::{
     stray::{self, Mark},
 };
 use crate::{
+    liveness::fence::{Fence, FenceGuard},
     model::ProcessSignal,
-    runner::liveness::fence::{Fence, FenceGuard},
     task::spawn_boxed,
 };
 
@@ -60,7 +60,7 @@ const REAP: Duration = Duration::from_secs(1);
 
 /// What to start. Its environment may hold secrets.
 #[derive(Clone)]
-pub(in crate::runner) struct Launch {
+pub(crate) struct Launch {
     /// The program's file.
     pub program: PathBuf,
     pub args: Vec<String>,
@@ -85,7 +85,7 @@ impl std::fmt::Debug for Launch {
 
 /// What a shim's standard input, output and error are.
 #[derive(Debug)]
-pub(in crate::runner) enum Wiring {
+pub(crate) enum Wiring {
     /// Pipes to the runner.
     Pipes,
     /// The far end of a terminal.
@@ -106,7 +106,7 @@ enum Job {
 
 /// Starts processes. Cheap to clone; its thread ends with the last clone.
 #[derive(Debug, Clone)]
-pub(in crate::runner) struct Spawner {
+pub(crate) struct Spawner {
     jobs: mpsc::Sender<Job>,
 }
 
@@ -117,7 +117,7 @@ impl Spawner {
     ///
     /// # Errors
     /// When the system has no thread to give.
-    pub(in crate::runner) fn start(shim: PathBuf) -> io::Result<Self> {
+    pub(crate) fn start(shim: PathBuf) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let runtime = tokio::runtime::Handle::current();
         thread::Builder::new().name("spawner".into()).spawn(move || {
@@ -131,7 +131,7 @@ impl Spawner {
     ///
     /// # Errors
     /// When the system can't start one.
-    pub(in crate::runner) async fn spawn(&self, launch: Launch, wiring: Wiring) -> io::Result<Process> {
+    pub(crate) async fn spawn(&self, launch: Launch, wiring: Wiring) -> io::Result<Process> {
         let gone = || io::Error::other("the thread that starts processes has exited");
         let (answer, wait) = oneshot::channel();
         let job = Job::Start(Box::new(launch), wiring, answer);
@@ -146,7 +146,7 @@ impl Spawner {
     }
 
     /// The first process of a container inherits the orphans of all others and must reap them. This does, until it is dropped.
-    pub(in crate::runner) fn reaper(&self) -> Option<AbortOnDropHandle<()>> {
+    pub(crate) fn reaper(&self) -> Option<AbortOnDropHandle<()>> {
         let spawner = self.clone();
         let reaping = async move {
             loop {
@@ -263,7 +263,7 @@ fn start(shim: &Path, mut launch: Launch, wiring: Wiring) -> io::Result<Process>
 }
 
 /// Kills the program with its group, and has its shim kill what has left the group.
-pub(in crate::runner) fn kill_all(keeper: i32) {
+pub(crate) fn kill_all(keeper: i32) {
     let keeper = Pid::from_raw(keeper);
     complain(keeper, Signal::SIGKILL, killpg(keeper, Signal::SIGKILL));
     complain(keeper, END_ALL, kill(keeper, END_ALL));
@@ -278,7 +278,7 @@ fn complain(pid: Pid, signal: Signal, sent: nix::Result<()>) {
 
 /// An agent's shim, and with it the program and all that it started. Dropped, they are killed.
 #[derive(Debug)]
-pub(in crate::runner) struct Process {
+pub(crate) struct Process {
     /// None where an earlier start of the runner has started it.
     child: Option<Child>,
     tether: Option<UnixStream>,
@@ -294,12 +294,12 @@ pub(in crate::runner) struct Process {
 
 impl Process {
     /// The shim's id, which is the program's process group too.
-    pub(in crate::runner) fn pid(&self) -> i32 {
+    pub(crate) fn pid(&self) -> i32 {
         self.pid
     }
 
     /// Takes up the shim that listens in this directory, if there is one.
-    pub(in crate::runner) async fn take_up(memory: &Path, mark: Mark) -> Option<Self> {
+    pub(crate) async fn take_up(memory: &Path, mark: Mark) -> Option<Self> {
         let (tether, pid) = shim_link::reach(memory).await?;
         Some(Self {
             child: None,
@@ -314,18 +314,18 @@ impl Process {
     }
 
     /// Adds a shim that was taken up to its agent's set.
-    pub(in crate::runner) fn join(&mut self, shims: &Shims) {
+    pub(crate) fn join(&mut self, shims: &Shims) {
         self.membership = Some(shims.add(self.pid));
     }
 
     /// Its pipes, once.
-    pub(in crate::runner) fn take_pipes(&mut self) -> Option<(ChildStdin, ChildStdout, ChildStderr)> {
+    pub(crate) fn take_pipes(&mut self) -> Option<(ChildStdin, ChildStdout, ChildStderr)> {
         let child = self.child.as_mut()?;
         Some((child.stdin.take()?, child.stdout.take()?, child.stderr.take()?))
     }
 
     /// Whether its process id still is the shim's.
-    pub(in crate::runner) fn lives(&self) -> bool {
+    pub(crate) fn lives(&self) -> bool {
         let open = |tether: &UnixStream| {
             recv(tether.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK) == Err(Errno::EAGAIN)
         };
@@ -336,12 +336,12 @@ impl Process {
     }
 
     /// Sends the program and its group a signal.
-    pub(in crate::runner) fn signal(&self, signal: ProcessSignal) {
+    pub(crate) fn signal(&self, signal: ProcessSignal) {
         self.signal_keeper(os_signal(signal));
     }
 
     /// Sends the shim a request. Returns false if it takes none, for example because it is from an older release.
-    pub(in crate::runner) fn request(&self, request: Request) -> bool {
+    pub(crate) fn request(&self, request: Request) -> bool {
         self.sockets.as_ref().is_some_and(|dir| request.send(dir))
     }
 
@@ -371,7 +371,7 @@ impl Process {
     ///
     /// # Errors
     /// When the system can't tell how it ended.
-    pub(in crate::runner) async fn wait(&mut self) -> io::Result<ExitStatus> {
+    pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.keeper_ended().await;
         (self.post, self.membership) = (None, None);
         // A shim that ended by itself left nothing; one that was killed may have. Beside an agent commands may run, too.
@@ -394,7 +394,7 @@ impl Process {
     ///
     /// # Errors
     /// As [`wait`](Self::wait).
-    pub(in crate::runner) async fn kill(&mut self) -> io::Result<ExitStatus> {
+    pub(crate) async fn kill(&mut self) -> io::Result<ExitStatus> {
         if self.lives() {
             // Sent first, so that the shim can log the cause.
             self.request(Request::Kill);

@@ -18,19 +18,19 @@ use super::{
     stray::Mark,
 };
 use crate::{
+    blocking, bridge,
+    isolation::level::Workplace,
     model::{
         AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision,
         text::LAST_WORDS,
     },
-    runner::{blocking, bridge, isolation::level::Workplace},
 };
 
-pub(in crate::runner) const DEFAULT_PATH: &str =
-    "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The container, placement, replica and epoch of an agent's process.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::runner) struct AgentIdentity {
+pub(crate) struct AgentIdentity {
     pub container: ContainerId,
     pub placement: PlacementId,
     pub replica: ReplicaId,
@@ -41,14 +41,14 @@ pub(in crate::runner) struct AgentIdentity {
 const USER_VARIABLES: [&str; 2] = ["USER", "LOGNAME"];
 
 /// What a container gives its agents, as its runner has it.
-pub(in crate::runner) struct Inherited {
+pub(crate) struct Inherited {
     env: Vec<(String, OsString)>,
     dir: Option<PathBuf>,
 }
 
 impl Inherited {
     /// The runner's environment without its own settings. Its working directory counts where that is the container's.
-    pub(in crate::runner) fn of_runner(started_by_engine: bool) -> Self {
+    pub(crate) fn of_runner(started_by_engine: bool) -> Self {
         let named = env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value)));
         // These two name directories of the runner's shell.
         let is_own = |key: &str| key.starts_with("QUORATE_") || matches!(key, "PWD" | "OLDPWD");
@@ -62,7 +62,7 @@ impl Inherited {
 
     /// The image's `WORKDIR`, if a spec runs the image's default command. That command was written for it, and not for a bundle.
     /// A Compose service that runs as the image's user starts there with any command.
-    pub(in crate::runner) fn dir_of_default_command(&self, spec: &AgentSpec) -> Option<PathBuf> {
+    pub(crate) fn dir_of_default_command(&self, spec: &AgentSpec) -> Option<PathBuf> {
         // As in Docker. A program that changes its user could not enter the agent's own directory.
         if spec.working_dir.is_none()
             && spec.bundles.is_none()
@@ -78,7 +78,7 @@ impl Inherited {
     }
 
     /// How a command runs in the container, outside any agent. The program is still to be named.
-    pub(in crate::runner) fn launch(&self, mark: Mark, options: Options) -> Launch {
+    pub(crate) fn launch(&self, mark: Mark, options: Options) -> Launch {
         let path = ("PATH".to_owned(), DEFAULT_PATH.into());
         Launch {
             program: PathBuf::new(),
@@ -94,7 +94,7 @@ impl Inherited {
 
     /// How an agent runs, and whatever runs beside it; not under a fence yet. Of two variables the later one counts: the
     /// container's, the spec's, `more`, and then who the agent is.
-    pub(in crate::runner) fn launch_of(
+    pub(crate) fn launch_of(
         &self,
         spec: &AgentSpec,
         who: AgentIdentity,
@@ -151,7 +151,7 @@ impl Inherited {
 }
 
 impl Launch {
-    pub(in crate::runner) fn variable(&self, name: &str) -> Option<&OsString> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&OsString> {
         self.env
             .iter()
             .rfind(|(key, _)| key == name)
@@ -159,7 +159,7 @@ impl Launch {
     }
 
     /// A hint for the reason of a failure, if the mode of the working directory keeps the user from writing there. Blocks.
-    pub(in crate::runner) fn unwritable_dir(&self) -> Option<String> {
+    pub(crate) fn unwritable_dir(&self) -> Option<String> {
         let account = self
             .options
             .confinement
@@ -183,7 +183,7 @@ impl Launch {
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(in crate::runner) fn of_spec(&self, spec: &AgentSpec) -> Result<Self, String> {
+    pub(crate) fn of_spec(&self, spec: &AgentSpec) -> Result<Self, String> {
         let launch = self.of_program(spec)?;
         if !spec.is_bridged() {
             return Ok(launch);
@@ -223,7 +223,7 @@ impl Launch {
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(in crate::runner) fn of_command(&self, command: &str, args: &[String]) -> Result<Self, String> {
+    pub(crate) fn of_command(&self, command: &str, args: &[String]) -> Result<Self, String> {
         let dir = self.dir.display();
         let found = fs::metadata(&self.dir)
             .map_err(|e| format!("cannot use the working directory {dir}: {}", plain(&e)))?;
@@ -242,7 +242,7 @@ impl Launch {
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(in crate::runner) async fn beside(
+    pub(crate) async fn beside(
         &self,
         spawner: &Spawner,
         command: Vec<String>,
@@ -264,13 +264,13 @@ impl Launch {
 }
 
 /// A process's exit code as a shell has it: 128 and the number of a signal that ended it.
-pub(in crate::runner) fn exit_code(status: ExitStatus) -> u8 {
+pub(crate) fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
 }
 
 /// The file of a command: a path (relative ones from the working directory), or a name on `PATH`.
-pub(in crate::runner) fn find_program(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
+pub(crate) fn find_program(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
     if command.contains('/') {
         let file = dir.join(command);
         return check_program(&file).map(|()| file);
@@ -307,7 +307,7 @@ fn plain(error: &io::Error) -> String {
 }
 
 /// How a process ended, in words; `last` is what it said last.
-pub(in crate::runner) fn ending(status: ExitStatus, last: Option<&str>) -> String {
+pub(crate) fn ending(status: ExitStatus, last: Option<&str>) -> String {
     let mut words = match (status.code(), status.signal()) {
         (Some(code), _) => format!("exited with status {code}"),
         (None, Some(number)) => {
@@ -333,7 +333,7 @@ pub(in crate::runner) fn ending(status: ExitStatus, last: Option<&str>) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::AgentId, runner::isolation::confinement::Confinement};
+    use crate::{isolation::confinement::Confinement, model::AgentId};
 
     fn spec(command: &str) -> AgentSpec {
         serde_json::from_value(serde_json::json!({

@@ -29,7 +29,7 @@ use nix::{
 use tokio::{io::AsyncReadExt, time::timeout};
 
 use super::shim::control;
-use crate::runner::{blocking, liveness::boot_instant::BootInstant};
+use crate::{blocking, liveness::boot_instant::BootInstant};
 
 const SOCKET: &str = "keeper.sock";
 const ENDING: &str = "ending";
@@ -42,7 +42,7 @@ const ANSWER: Duration = Duration::from_secs(2);
 
 /// The outcome that a shim records when it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runner) enum ShimExit {
+pub(crate) enum ShimExit {
     /// The program exited with this status.
     Status(ExitStatus),
     /// The same, after the shim received SIGTERM.
@@ -55,7 +55,7 @@ pub(in crate::runner) enum ShimExit {
 
 impl ShimExit {
     /// Leaves it for the runner. This is the shim's side.
-    pub(in crate::runner) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         // Without it a runner takes the shim for killed.
         let _ = match self {
             Self::Status(status) => writeln!(io::stderr(), "{}", status.into_raw()),
@@ -73,12 +73,12 @@ impl ShimExit {
     }
 
     /// When the last shim of a placement recorded its outcome. Blocks.
-    pub(in crate::runner) fn written_at(home: &Path) -> Option<SystemTime> {
+    pub(crate) fn written_at(home: &Path) -> Option<SystemTime> {
         fs::metadata(home.join(ENDING)).ok()?.modified().ok()
     }
 
     /// What the last shim of a placement has left; nothing if it was killed. Blocks.
-    pub(in crate::runner) fn read(home: &Path) -> Option<Self> {
+    pub(crate) fn read(home: &Path) -> Option<Self> {
         match fs::read_to_string(home.join(ENDING)).ok()?.trim() {
             "" => None,
             "abandoned" => Some(Self::Abandoned),
@@ -94,20 +94,20 @@ impl ShimExit {
     }
 
     /// Whether a shim of the placement lives, wherever that is. Blocks.
-    pub(in crate::runner) fn has_keeper(home: &Path) -> bool {
+    pub(crate) fn has_keeper(home: &Path) -> bool {
         let locked = |file: File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
         File::open(home.join(ENDING)).is_ok_and(locked)
     }
 
     /// [`Self::has_keeper`], without blocking.
-    pub(in crate::runner) async fn is_awaited(home: PathBuf) -> bool {
+    pub(crate) async fn is_awaited(home: PathBuf) -> bool {
         blocking(move || Self::has_keeper(&home)).await
     }
 }
 
 /// What a new shim is given, and the runner's end of it.
 #[derive(Debug)]
-pub(in crate::runner) struct NewTether {
+pub(crate) struct NewTether {
     pub listener: UnixListener,
     pub ending: File,
     pub runner: UnixStream,
@@ -121,7 +121,7 @@ impl NewTether {
     ///
     /// # Errors
     /// When the files can't be made.
-    pub(in crate::runner) fn make(home: &Path, memory: &Path) -> io::Result<Self> {
+    pub(crate) fn make(home: &Path, memory: &Path) -> io::Result<Self> {
         let (ending, socket) = (home.join(ENDING), memory.join(SOCKET));
         for old in [&ending, &socket] {
             // There need not be one. If one stays, what follows fails.
@@ -148,7 +148,7 @@ pub(super) async fn reach(memory: &Path) -> Option<(tokio::net::UnixStream, i32)
 
 /// The shim's side of the link to its runner.
 #[derive(Debug)]
-pub(in crate::runner) struct ShimLink {
+pub(crate) struct ShimLink {
     listener: UnixListener,
     runner: Option<UnixStream>,
     /// The time at which the last runner disconnected.
@@ -169,17 +169,17 @@ impl ShimLink {
     }
 
     /// What becomes readable when a runner goes or comes.
-    pub(in crate::runner) fn fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.runner.as_ref().map_or(self.listener.as_fd(), AsFd::as_fd)
     }
 
     /// When the agent has to end unless a runner comes.
-    pub(in crate::runner) fn deadline(&self) -> Option<BootInstant> {
+    pub(crate) fn deadline(&self) -> Option<BootInstant> {
         self.runner.is_none().then_some(self.alone_since + ORPHANED)
     }
 
     /// Deals with what [`Self::fd`] has shown; gives a runner that has come.
-    pub(in crate::runner) fn attend(&mut self) -> Option<Pid> {
+    pub(crate) fn attend(&mut self) -> Option<Pid> {
         // A runner says nothing, so this is its end.
         if self.runner.take().is_some() {
             self.alone_since = BootInstant::now();
@@ -200,7 +200,7 @@ impl ShimLink {
             && let Some(dir) = address.as_pathname().and_then(Path::parent)
         {
             // Nobody is left to tell.
-            let _ = crate::runner::agents::removal::remove(dir);
+            let _ = crate::agents::removal::remove(dir);
         }
     }
 }

@@ -7,23 +7,23 @@ use std::{
 
 /// A shared set of process ids.
 #[derive(Debug, Clone, Default)]
-pub(in crate::runner) struct Shims(Arc<Mutex<BTreeSet<i32>>>);
+pub(crate) struct Shims(Arc<Mutex<BTreeSet<i32>>>);
 
 /// Removes a shim from its set when it is dropped.
 #[derive(Debug)]
-pub(in crate::runner) struct Membership(Shims, i32);
+pub(crate) struct Membership(Shims, i32);
 
 impl Shims {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<i32>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::runner) fn add(&self, shim: i32) -> Membership {
+    pub(crate) fn add(&self, shim: i32) -> Membership {
         self.lock().insert(shim);
         Membership(self.clone(), shim)
     }
 
-    pub(in crate::runner) fn all(&self) -> Vec<i32> {
+    pub(crate) fn all(&self) -> Vec<i32> {
         self.lock().iter().copied().collect()
     }
 }

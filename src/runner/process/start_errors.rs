@@ -11,7 +11,7 @@ use nix::errno::Errno;
 const HEAD: u64 = 4096;
 
 /// Why `error` came of running `program`.
-pub(in crate::runner) fn why(program: &Path, error: &io::Error) -> String {
+pub(crate) fn why(program: &Path, error: &io::Error) -> String {
     let missing = error.kind() == io::ErrorKind::NotFound;
     let foreign = error.raw_os_error() == Some(Errno::ENOEXEC as i32);
     let mut head = Vec::new();

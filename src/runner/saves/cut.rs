@@ -22,7 +22,9 @@ use super::{
     watch::Watcher,
 };
 use crate::{
-    runner::{checkpoints::freeze::Frozen, kept::scope::Scope, process::shims::Shims},
+    checkpoints::freeze::Frozen,
+    kept::scope::Scope,
+    process::shims::Shims,
     save_format::{Entry, Tree},
 };
 

@@ -10,11 +10,11 @@ use rustix::fs::FileType;
 
 use super::scan::{MAX_DEPTH, Scanner, files};
 use crate::{
+    kept::scope::Scope,
     model::{
         save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES},
         text::byte_size,
     },
-    runner::kept::scope::Scope,
     save_format::Totals,
 };
 

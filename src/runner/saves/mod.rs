@@ -45,7 +45,7 @@ const LARGE_BYTES: u64 = 16 << 20;
 const TURNS: usize = CUTS + TRANSFERS;
 
 /// The watcher and the concurrency limits that all state directories of a runner share.
-pub(in crate::runner) struct SaveServices {
+pub(crate) struct SaveServices {
     watcher: Arc<watch::Watcher>,
     turns: Semaphore,
     cuts: Semaphore,

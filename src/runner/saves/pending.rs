@@ -4,8 +4,8 @@ use std::{io, sync::Arc, time::Instant};
 
 use super::{cut::Tracker, draft::Delta};
 use crate::{
+    kept::index,
     model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES},
-    runner::kept::index,
     save_format::Entry,
 };
 

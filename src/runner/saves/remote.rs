@@ -11,14 +11,12 @@ use tokio::{
 
 use super::draft::Delta;
 use crate::{
+    agents::context::RunnerServices,
+    blocking,
+    checkpoints::transfer::{MOVED, failed, hear, hear_offset, offer_chunks, write_all},
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, RunnerCall,
         save::{MAX_SAVE_FRAME_BYTES, SaveAge, SaveHeader, SegmentRead},
-    },
-    runner::{
-        agents::context::RunnerServices,
-        blocking,
-        checkpoints::transfer::{MOVED, failed, hear, hear_offset, offer_chunks, write_all},
     },
     save_format::{Catalog, Source, Template, Tree},
     wire::{self, streams::Stream},
@@ -68,7 +66,7 @@ pub(super) async fn send(
 }
 
 /// An incremental save on the manager. After an error, open it again.
-pub(in crate::runner) struct RemoteSave<'a> {
+pub(crate) struct RemoteSave<'a> {
     segments: Segments,
     catalog: Catalog,
     _permits: ([Option<SemaphorePermit<'a>>; 2], SemaphorePermit<'a>),
@@ -79,7 +77,7 @@ impl<'a> RemoteSave<'a> {
     ///
     /// # Errors
     /// `InvalidData` if the save is damaged, and [`Replaced`] if it is no longer retained. Any other error may be temporary.
-    pub(in crate::runner) async fn open(
+    pub(crate) async fn open(
         services: &'a RunnerServices,
         placement: PlacementId,
         save: Checkpoint,
@@ -123,7 +121,7 @@ impl<'a> RemoteSave<'a> {
     }
 
     /// Downloads one part of the save's archive. Concurrent calls are pipelined.
-    pub(in crate::runner) async fn fill(&self, part: Arc<Template>) -> io::Result<Vec<u8>> {
+    pub(crate) async fn fill(&self, part: Arc<Template>) -> io::Result<Vec<u8>> {
         self.catalog.fill(&mut &self.segments, part).await
     }
 }
@@ -131,7 +129,7 @@ impl<'a> RemoteSave<'a> {
 /// A save is no longer retained. This is the replica's latest checkpoint.
 #[derive(Debug, thiserror::Error)]
 #[error("the save has been replaced")]
-pub(in crate::runner) struct Replaced(pub Option<Checkpoint>);
+pub(crate) struct Replaced(pub Option<Checkpoint>);
 
 fn refusal(response: CallResponse) -> io::Error {
     match response {

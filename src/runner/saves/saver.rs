@@ -19,21 +19,19 @@ use super::{
     remote::{self, RemoteSave},
 };
 use crate::{
+    agents::{
+        context::RunnerServices,
+        placement::{Actor, DesiredPlacement},
+    },
+    blocking,
+    checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
+    kept::scope::Scope,
     model::{
         AgentSpec, CallResponse, Checkpoint, MAX_STATE_DIR_BYTES, RunnerCall, error_chain,
         save::{SaveAge, SaveHeader, SaveLink},
         session::SAVES_VERSION,
     },
-    runner::{
-        agents::{
-            context::RunnerServices,
-            placement::{Actor, DesiredPlacement},
-        },
-        blocking,
-        checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
-        kept::scope::Scope,
-        process::shims::Shims,
-    },
+    process::shims::Shims,
     save_format::Tree,
 };
 
@@ -48,7 +46,7 @@ const MAX_REST: Duration = Duration::from_secs(2);
 
 /// The state of one placement's saves.
 #[derive(Default)]
-pub(in crate::runner) struct Saver {
+pub(crate) struct Saver {
     /// Set until the managers have been told that the directory was restored.
     restore: Option<u64>,
     /// When the managers last confirmed that the directory is open.
@@ -65,7 +63,7 @@ pub(in crate::runner) struct Saver {
 
 /// One attempt to save a directory.
 #[derive(Clone)]
-pub(in crate::runner) struct Attempt {
+pub(crate) struct Attempt {
     pub parent: PathBuf,
     pub marker: Marker,
     /// `None` after the process has exited.
@@ -78,7 +76,7 @@ pub(in crate::runner) struct Attempt {
 
 impl Saver {
     /// For files that were just restored, with the tree if all of them are from an incremental save. Blocks.
-    pub(in crate::runner) fn restored(
+    pub(crate) fn restored(
         services: &RunnerServices,
         spec: &AgentSpec,
         parent: &Path,
@@ -96,7 +94,7 @@ impl Saver {
     }
 
     /// Prepares for the next process in the same directory.
-    pub(in crate::runner) fn reuse(&mut self, is_same_epoch: bool) {
+    pub(crate) fn reuse(&mut self, is_same_epoch: bool) {
         self.opened = None;
         if !is_same_epoch {
             (self.tracked, self.pending) = (None, None);
@@ -104,7 +102,7 @@ impl Saver {
     }
 
     /// Whether it is time for [`Actor::open_directory`].
-    pub(in crate::runner) fn must_open(&self) -> bool {
+    pub(crate) fn must_open(&self) -> bool {
         let interval = if self.needs_archive {
             ASK_FORMAT_EVERY
         } else {
@@ -114,7 +112,7 @@ impl Saver {
     }
 
     /// Whether an attempt may find anything to save.
-    pub(in crate::runner) fn is_due(&mut self, shims: &Shims) -> bool {
+    pub(crate) fn is_due(&mut self, shims: &Shims) -> bool {
         let has_rested = self.rests_until.is_none_or(|until| Instant::now() >= until);
         self.pending.is_some()
             || has_rested
@@ -125,17 +123,17 @@ impl Saver {
     }
 
     /// The time of the oldest write that is known to be in no save.
-    pub(in crate::runner) fn unsaved_since(&self) -> Option<Instant> {
+    pub(crate) fn unsaved_since(&self) -> Option<Instant> {
         self.tracked.as_ref()?.1.unsaved_since()
     }
 
     /// Notified at the first write after a cut.
-    pub(in crate::runner) fn written(&self) -> Option<Arc<Notify>> {
+    pub(crate) fn written(&self) -> Option<Arc<Notify>> {
         self.tracked.as_ref()?.1.scanner.watch.written()
     }
 
     /// See [`Tracker::note`].
-    pub(in crate::runner) fn note(&self) -> Option<&'static str> {
+    pub(crate) fn note(&self) -> Option<&'static str> {
         self.tracked.as_ref()?.1.note()
     }
 
@@ -254,7 +252,7 @@ async fn with_lock<T: Send + 'static>(
 
 impl Actor {
     /// Tells the managers that a process may write to the directory, and learns how they want it saved.
-    pub(in crate::runner) async fn open_directory(
+    pub(crate) async fn open_directory(
         &self,
         saver: &mut Saver,
         order: &DesiredPlacement,
@@ -298,11 +296,7 @@ impl Actor {
     }
 
     /// Saves the changes of an open directory. Returns false if that has to wait, because it needs a pause.
-    pub(in crate::runner) async fn save_changes(
-        &self,
-        mut saver: Locked,
-        attempt: Attempt,
-    ) -> Result<bool, SaveError> {
+    pub(crate) async fn save_changes(&self, mut saver: Locked, attempt: Attempt) -> Result<bool, SaveError> {
         if saver.pending.is_some() {
             saver = self.send_pending(saver, attempt.clone(), false).await?;
         }

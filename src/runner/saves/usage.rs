@@ -11,7 +11,7 @@ use nix::{
     unistd::{Pid, setfsgid, setfsuid},
 };
 
-use crate::runner::process::{exec, stray::visit_descendants};
+use crate::process::{exec, stray::visit_descendants};
 
 /// How the processes of an agent use its state directory.
 #[derive(Debug, Default)]

@@ -15,18 +15,16 @@ use tokio::{
 
 use super::{dispatch, uplink::CALLS};
 use crate::{
+    agents::context::RunnerServices,
     backoff::Backoff,
+    connection::{
+        link::dial,
+        pace::{ANSWER, WRITE},
+    },
+    error::SessionError,
     model::{
         ContainerId, GATEWAY_CONNECTIONS, PROXIED_IN, PROXIED_OUT, StreamHeader, StreamTicket, error_chain,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
-    },
-    runner::{
-        agents::context::RunnerServices,
-        connection::{
-            link::dial,
-            pace::{ANSWER, WRITE},
-        },
-        error::SessionError,
     },
     task::SpawnBoxed,
     wire::{
@@ -69,7 +67,7 @@ pub(super) enum Phase {
 
 /// The settings and services for opening a stream connection.
 #[derive(Clone)]
-pub(in crate::runner) struct Dialer {
+pub(crate) struct Dialer {
     pub address: String,
     pub tls: Arc<ClientConfig>,
     pub container: ContainerId,
@@ -79,7 +77,7 @@ pub(in crate::runner) struct Dialer {
 
 /// All stream connections of a runner. Dropping it closes them.
 #[derive(Default)]
-pub(in crate::runner) struct StreamConnections {
+pub(crate) struct StreamConnections {
     /// The phase of the connections since the last session opened.
     phase: watch::Sender<Phase>,
     /// The connection that the current session's manager asked for.
@@ -89,13 +87,13 @@ pub(in crate::runner) struct StreamConnections {
 
 impl StreamConnections {
     /// Lets all earlier connections finish, because a new session is open.
-    pub(in crate::runner) fn supersede(&mut self) {
+    pub(crate) fn supersede(&mut self) {
         mem::take(&mut self.phase).send_replace(Phase::Closing);
         self.attached = None;
     }
 
     /// Opens the connection that the session's manager asked for, in place of the previous one.
-    pub(in crate::runner) fn open(&mut self, dialer: Dialer, ticket: StreamTicket) {
+    pub(crate) fn open(&mut self, dialer: Dialer, ticket: StreamTicket) {
         while self.tasks.try_join_next().is_some() {}
         let (mut phase, container, boot) = (self.phase.subscribe(), dialer.container, dialer.boot);
         let task = self.tasks.spawn_boxed(async move {
@@ -110,12 +108,12 @@ impl StreamConnections {
     }
 
     /// Closes the connection of a session that has closed.
-    pub(in crate::runner) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.attached.take().inspect(AbortHandle::abort);
     }
 
     /// Keeps calls going after a session has closed.
-    pub(in crate::runner) fn detach(&mut self, dialer: &Dialer, managers: &[String]) {
+    pub(crate) fn detach(&mut self, dialer: &Dialer, managers: &[String]) {
         while self.tasks.try_join_next().is_some() {}
         self.phase.send_replace(Phase::Detached);
         dialer.facilities.uplink.detach();

@@ -9,11 +9,14 @@ use tokio::{
 
 use super::{connections::Phase, engine, exec, usage};
 use crate::{
+    agents::context::RunnerServices,
+    blocking,
     model::{
         ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, StreamHeader,
         StreamResponse, StreamService,
     },
-    runner::{agents::context::RunnerServices, blocking, process::output::LogReader, sync::output_of},
+    process::output::LogReader,
+    sync::output_of,
     wire::{self, WireError, streams::Stream},
 };
 

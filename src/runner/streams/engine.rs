@@ -16,9 +16,9 @@ use tokio::{
 };
 
 use crate::{
+    agents::context::RunnerServices,
     backoff::Backoff,
     model::{CallResponse, EngineUrl, MAX_CALL_ANSWER_BYTES, RunnerCall},
-    runner::agents::context::RunnerServices,
     security::files::{self, Access},
     task::run_blocking,
     wire::{self, WireError, streams::Stream},
@@ -46,7 +46,7 @@ enum Offer {
 }
 
 /// Offers the engine, if there is one, and reports the result in the data directory `dir` if that was requested.
-pub(in crate::runner) async fn offer(facilities: Arc<RunnerServices>, dir: PathBuf) {
+pub(crate) async fn offer(facilities: Arc<RunnerServices>, dir: PathBuf) {
     let (progress, latest) = watch::channel(Offer::Pending("no manager has responded".into()));
     let reporting = timeout(
         REPORT_FOR,

@@ -19,17 +19,15 @@ use tokio_util::io::ReaderStream;
 
 use super::terminal::Terminal;
 use crate::{
+    agents::context::RunnerServices,
     model::{
         ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, PlacementId, ProcessSignal, TerminalSize,
     },
-    runner::{
-        agents::context::RunnerServices,
-        process::{
-            exec::Options,
-            handle::{Launch, Process, Wiring},
-            program::exit_code,
-            stray::Mark,
-        },
+    process::{
+        exec::Options,
+        handle::{Launch, Process, Wiring},
+        program::exit_code,
+        stray::Mark,
     },
     wire::{WireError, read_frame, streams::Stream, write_frame},
 };
@@ -51,7 +49,7 @@ struct Input {
     terminal: Option<Terminal>,
 }
 
-pub(in crate::runner) async fn serve(
+pub(crate) async fn serve(
     mut stream: Stream,
     facilities: &RunnerServices,
     container: ContainerId,

@@ -11,11 +11,11 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use crate::model::TerminalSize;
 
 /// The runner's end.
-pub(in crate::runner) struct Terminal(File);
+pub(crate) struct Terminal(File);
 
 impl Terminal {
     /// Makes one, and gives the command's end beside it.
-    pub(in crate::runner) fn open(size: TerminalSize) -> io::Result<(Self, OwnedFd)> {
+    pub(crate) fn open(size: TerminalSize) -> io::Result<(Self, OwnedFd)> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let near = openpt(flags)?;
         unlockpt(&near)?;

@@ -37,7 +37,7 @@ struct Offered {
 
 /// See the module.
 #[derive(Debug)]
-pub(in crate::runner) struct Uplink {
+pub(crate) struct Uplink {
     connection: watch::Sender<Offered>,
     wanted: Notify,
     places: Semaphore,
@@ -57,13 +57,13 @@ impl Default for Uplink {
 
 impl Uplink {
     /// Records the protocol version of a new session, and forgets earlier connections.
-    pub(in crate::runner) fn begin_session(&self, version: u16) {
+    pub(crate) fn begin_session(&self, version: u16) {
         self.protocol.store(version, Ordering::Relaxed);
         self.connection.send_replace(Offered::default());
     }
 
     /// The protocol version of the current or last session.
-    pub(in crate::runner) fn protocol(&self) -> u16 {
+    pub(crate) fn protocol(&self) -> u16 {
         self.protocol.load(Ordering::Relaxed)
     }
 
@@ -91,7 +91,7 @@ impl Uplink {
     }
 
     /// Waits until the manager is to be told that the connection is wanted.
-    pub(in crate::runner) async fn wanted(&self) {
+    pub(crate) async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
@@ -99,10 +99,7 @@ impl Uplink {
     ///
     /// # Errors
     /// When no manager is reached, in words for a person.
-    pub(in crate::runner) async fn call(
-        &self,
-        call: &RunnerCall,
-    ) -> Result<(Stream, SemaphorePermit<'_>), String> {
+    pub(crate) async fn call(&self, call: &RunnerCall) -> Result<(Stream, SemaphorePermit<'_>), String> {
         let place = self.places.acquire().await.map_err(|error| error.to_string())?;
         Ok((self.open(call).await?, place))
     }
@@ -111,7 +108,7 @@ impl Uplink {
     ///
     /// # Errors
     /// When no manager is reached, in words for a person.
-    pub(in crate::runner) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
+    pub(crate) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
         let mut connections = self.connection.subscribe();
         let needs_session = !matches!(call, RunnerCall::Proxy);
         let opened = async {

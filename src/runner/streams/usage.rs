@@ -4,10 +4,7 @@ use std::{fs, path::Path};
 
 use nix::unistd::Pid;
 
-use crate::{
-    model::ProcessUsage,
-    runner::{isolation::memory_watch, process::stray},
-};
+use crate::{isolation::memory_watch, model::ProcessUsage, process::stray};
 
 /// The unit of times in `/proc`, which Linux fixes at a hundredth of a second.
 const TICK_MILLIS: u64 = 10;

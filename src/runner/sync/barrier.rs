@@ -39,7 +39,7 @@ impl Progress {
 }
 
 /// The progress of one process's saves. The next process gets another barrier, because its saves may lack this one's writes.
-pub(in crate::runner) struct Barrier {
+pub(crate) struct Barrier {
     progress: watch::Sender<Progress>,
     wake: Notify,
     /// The failure in the replica's status.
@@ -47,7 +47,7 @@ pub(in crate::runner) struct Barrier {
 }
 
 impl Barrier {
-    pub(in crate::runner) fn new(unsaved: watch::Sender<Option<String>>) -> Arc<Self> {
+    pub(crate) fn new(unsaved: watch::Sender<Option<String>>) -> Arc<Self> {
         Arc::new(Self {
             progress: watch::Sender::default(),
             wake: Notify::new(),
@@ -59,7 +59,7 @@ impl Barrier {
     ///
     /// # Errors
     /// Why the save failed, or did not finish in time. It may still succeed later.
-    pub(in crate::runner) async fn wait(self: Arc<Self>, since: Instant) -> Result<(), String> {
+    pub(crate) async fn wait(self: Arc<Self>, since: Instant) -> Result<(), String> {
         let mut progress = self.progress.subscribe();
         // This is no news for other waiters.
         self.progress.send_if_modified(|progress| {
@@ -85,12 +85,12 @@ impl Barrier {
     }
 
     /// Returns when a task has begun to wait.
-    pub(in crate::runner) async fn woken(&self) {
+    pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }
 
     /// Whether a task needs another save.
-    pub(in crate::runner) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         let progress = self.progress.borrow();
         progress
             .wanted
@@ -98,7 +98,7 @@ impl Barrier {
     }
 
     /// Records a save whose cut was taken after `began`. With `is_last`, the process had exited.
-    pub(in crate::runner) fn record_save(&self, began: Instant, is_last: bool) {
+    pub(crate) fn record_save(&self, began: Instant, is_last: bool) {
         self.progress.send_modify(|progress| {
             if progress.ended.is_none() {
                 (progress.saved, progress.delay) = (Some(began), None);
@@ -108,7 +108,7 @@ impl Barrier {
     }
 
     /// Records a failed attempt. Tasks keep waiting if it `is_temporary`.
-    pub(in crate::runner) fn record_failure(&self, began: Instant, why: &str, is_temporary: bool) {
+    pub(crate) fn record_failure(&self, began: Instant, why: &str, is_temporary: bool) {
         self.progress.send_modify(|progress| match is_temporary {
             true => progress.delay = Some(why.into()),
             false => progress.failed = Some((began, why.into())),
@@ -116,7 +116,7 @@ impl Barrier {
     }
 
     /// Fails all waits for writes that are not saved by now.
-    pub(in crate::runner) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.progress
             .send_modify(|progress| _ = progress.ended.get_or_insert(false));
     }

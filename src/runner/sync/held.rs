@@ -49,7 +49,7 @@ enum Turn {
     Other,
 }
 
-pub(in crate::runner) struct Held<S> {
+pub(crate) struct Held<S> {
     connection: S,
     barrier: Arc<Barrier>,
     released: Bytes,

@@ -33,7 +33,7 @@ use crate::{
         AgentSpec, ProxyTarget, StreamService,
         hub::{Disposition, HubCall, HubError, HubErrorKind},
     },
-    runner::streams::proxy::Via,
+    streams::proxy::Via,
     wire::streams::Stream,
 };
 

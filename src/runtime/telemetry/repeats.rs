@@ -28,7 +28,7 @@ const CIRCUMSTANCES: [&str; 3] = ["error", "left_out", "tried"];
 const CALLERS: [&str; 2] = ["address", "from"];
 
 /// Targets that complain of what an orderly end takes away from them.
-const UPSET_BY_THE_END: [&str; 2] = ["openraft", "quorate::consensus::replication::network"];
+const UPSET_BY_THE_END: [&str; 2] = ["openraft", "quorate_consensus::replication::network"];
 
 /// A line that has not come for so long has stopped. Some come once a minute.
 const OVER: Duration = Duration::from_secs(150);
@@ -115,7 +115,7 @@ impl<S: Subscriber> Layer<S> for Repeats {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let about = event.metadata();
         // The more a level says, the greater it is.
-        if *about.level() > Level::WARN || about.target() == tracing::target!() {
+        if *about.level() > Level::WARN || about.target() == module_path!() {
             return true;
         }
         let mut line = Line::default();

@@ -41,23 +41,33 @@ fn logged(level: &str, format: LogFormat) -> Vec<String> {
 
 #[test]
 fn filters_name_modules_by_their_public_path() {
-    assert_eq!(logged("off,quorate::telemetry=debug", LogFormat::Text).len(), 2);
     assert_eq!(
-        logged("quorate=debug,quorate::telemetry::tests=info", LogFormat::Text).len(),
+        logged("off,quorate_runtime::telemetry=debug", LogFormat::Text).len(),
+        2
+    );
+    assert_eq!(
+        logged(
+            "quorate=debug,quorate_runtime::telemetry::tests=info",
+            LogFormat::Text
+        )
+        .len(),
         1
     );
-    assert_eq!(logged("off,quorate::session=debug", LogFormat::Text).len(), 0);
+    assert_eq!(
+        logged("off,quorate_manager::session=debug", LogFormat::Text).len(),
+        0
+    );
 }
 
 #[test]
 fn lines_name_modules_by_their_public_path() {
     let text = &logged("info", LogFormat::Text)[0];
     assert!(
-        text.contains(" INFO quorate::telemetry::tests: ours at info"),
+        text.contains(" INFO quorate_runtime::telemetry::tests: ours at info"),
         "{text}"
     );
     let json: serde_json::Value = serde_json::from_str(&logged("info", LogFormat::Json)[0]).unwrap();
-    assert_eq!(json["target"], "quorate::telemetry::tests");
+    assert_eq!(json["target"], "quorate_runtime::telemetry::tests");
 }
 
 #[test]
@@ -65,7 +75,7 @@ fn the_subscriber_of_an_embedding_program_sees_public_paths() {
     let buffer = Buffer::default();
     let writer = buffer.clone();
     let subscriber = tracing_subscriber::fmt()
-        .with_env_filter("off,quorate::telemetry=debug")
+        .with_env_filter("off,quorate_runtime::telemetry=debug")
         .with_writer(move || writer.clone())
         .with_ansi(false)
         .without_time()
@@ -79,7 +89,7 @@ fn the_subscriber_of_an_embedding_program_sees_public_paths() {
     });
     assert_eq!(
         String::from_utf8_lossy(&buffer.0.lock().unwrap()),
-        "DEBUG request{id=7}: quorate::telemetry::tests: answered status=200\n WARN quorate::telemetry::tests: slow\n"
+        "DEBUG request{id=7}: quorate_runtime::telemetry::tests: answered status=200\n WARN quorate_runtime::telemetry::tests: slow\n"
     );
 }
 

@@ -24,7 +24,7 @@ use super::{
     first_ca::FirstCa,
     trust::{pem_block, pem_of, read_block},
 };
-use crate::security::{
+use crate::{
     Fingerprint, Leaf, MANAGER_NAME, MANAGER_ORG, RUNNER_LIFETIME, RUNNER_ORG, SecurityError, Trust,
     files::{self, Access},
 };
@@ -152,7 +152,7 @@ impl Ca {
 
     /// The secret of a token: the same each time for the same id and `by`, which is known to who made the token alone.
     /// So neither who has the managers' keys nor who has a token that made others can tell any other's secret.
-    pub(in crate::security) fn token_secret(&self, purpose: &str, by: &[u8; 32], id: u64) -> [u8; 32] {
+    pub(crate) fn token_secret(&self, purpose: &str, by: &[u8; 32], id: u64) -> [u8; 32] {
         // Any length is a key, and this one is fixed.
         let mut mac = Hmac::<Sha256>::new_from_slice(&self.token_key).expect("a key");
         mac.update(by);
@@ -162,7 +162,7 @@ impl Ca {
     }
 
     /// What is shown after a certificate that it made.
-    pub(in crate::security) fn chain(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+    pub(crate) fn chain(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.between.iter().chain([self.trust.certificate()])
     }
 

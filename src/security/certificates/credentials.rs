@@ -11,7 +11,7 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore, SignatureScheme};
 
-use crate::security::{Leaf, SecurityError, Trust, tls::provider};
+use crate::{Leaf, SecurityError, Trust, tls::provider};
 
 /// A manager's certificate, and the CAs that it trusts.
 pub struct Credentials {
@@ -25,7 +25,7 @@ struct Shown {
 }
 
 /// Whose word counts for whom.
-pub(in crate::security) struct Trusted {
+pub(crate) struct Trusted {
     /// Runners that come: that of each of the CAs.
     pub runners: Arc<dyn ClientCertVerifier>,
     /// Managers that come and are not known by their keys yet: that of the last CA alone. The key of an earlier one may be in
@@ -70,7 +70,7 @@ impl Credentials {
         look(&self.shown.load().leaf)
     }
 
-    pub(in crate::security) fn trusted(&self) -> Arc<Trusted> {
+    pub(crate) fn trusted(&self) -> Arc<Trusted> {
         self.trusted.load_full()
     }
 }

@@ -18,14 +18,14 @@ use super::{
     ca::vouch,
     trust::{pem_block, read_block},
 };
-use crate::security::{Keyring, SecurityError};
+use crate::{Keyring, SecurityError};
 
 /// What its parts are called in PEM form.
 const CERTIFICATE: &str = "QUORATE FIRST CA";
 const KEY: &str = "QUORATE FIRST CA KEY";
 
 /// The first CA's certificate and signing key.
-pub(in crate::security) struct FirstCa {
+pub(crate) struct FirstCa {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -90,7 +90,7 @@ impl Keyring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::Ca;
+    use crate::Ca;
 
     #[test]
     fn a_lasting_secret_outlives_the_ca() {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
 use super::{first_ca::FirstCa, trust::pem_of};
-use crate::security::{
+use crate::{
     ApiToken, Ca, Fingerprint, JoinToken, SecurityError, Trust, encode_id,
     files::{self, Access},
 };
@@ -152,12 +152,12 @@ impl Keyring {
     }
 
     /// All trusted CAs. The last one signs.
-    pub(in crate::security) fn cas(&self) -> Arc<Vec<Arc<Ca>>> {
+    pub(crate) fn cas(&self) -> Arc<Vec<Arc<Ca>>> {
         self.cas.load_full()
     }
 
     /// A CA that counts, by its fingerprint.
-    pub(in crate::security) fn find(&self, fingerprint: [u8; 32]) -> Option<Arc<Ca>> {
+    pub(crate) fn find(&self, fingerprint: [u8; 32]) -> Option<Arc<Ca>> {
         self.cas
             .load()
             .iter()

@@ -15,7 +15,7 @@ use super::{
     ca::{MANAGER_LIFETIME, manager_common_name, manager_key, manager_names},
     trust::pem_of,
 };
-use crate::security::{
+use crate::{
     Ca, PeerIdentity, SecurityError,
     files::{self, Access},
 };
@@ -37,10 +37,7 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    pub(in crate::security) fn new(
-        chain: Vec<CertificateDer<'static>>,
-        key_pem: String,
-    ) -> Result<Self, SecurityError> {
+    pub(crate) fn new(chain: Vec<CertificateDer<'static>>, key_pem: String) -> Result<Self, SecurityError> {
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
             .map_err(|error| SecurityError::pem("a key", error))?;
         let leaf = Leaf {
@@ -191,27 +188,25 @@ impl Leaf {
     }
 
     /// The fingerprint of its own certificate.
-    pub fn fingerprint(&self) -> Option<crate::security::Fingerprint> {
-        self.chain.first().map(crate::security::Fingerprint::of)
+    pub fn fingerprint(&self) -> Option<crate::Fingerprint> {
+        self.chain.first().map(crate::Fingerprint::of)
     }
 
     /// Whether the CA with this fingerprint signed the certificate, or preceded the one that did.
-    pub fn descends_from(&self, ca: crate::security::Fingerprint) -> bool {
-        self.chain
-            .iter()
-            .any(|one| crate::security::Fingerprint::of(one) == ca)
+    pub fn descends_from(&self, ca: crate::Fingerprint) -> bool {
+        self.chain.iter().any(|one| crate::Fingerprint::of(one) == ca)
     }
 
-    pub(in crate::security) fn chain(&self) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
         self.chain.clone()
     }
 
-    pub(in crate::security) fn key(&self) -> PrivateKeyDer<'static> {
+    pub(crate) fn key(&self) -> PrivateKeyDer<'static> {
         self.key.clone_key()
     }
 
     /// The chain with its key, as TLS shows it.
-    pub(in crate::security) fn certified(&self) -> Result<CertifiedKey, SecurityError> {
+    pub(crate) fn certified(&self) -> Result<CertifiedKey, SecurityError> {
         let unusable = |error: rustls::Error| SecurityError::pem("a key", error);
         let key = rustls::crypto::ring::sign::any_supported_type(&self.key).map_err(unusable)?;
         let certified = CertifiedKey::new(self.chain.clone(), key);

@@ -9,10 +9,7 @@ use sha2::{Digest, Sha256};
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-use crate::{
-    model::KeyFingerprint,
-    security::{Fingerprint, MANAGER_ORG, RUNNER_ORG, SecurityError},
-};
+use crate::{Fingerprint, MANAGER_ORG, RUNNER_ORG, SecurityError, model::KeyFingerprint};
 
 /// What a certificate of the cluster is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -76,7 +73,7 @@ impl PeerIdentity {
     }
 
     /// The holder of the first certificate of a chain.
-    pub(in crate::security) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, SecurityError> {
+    pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, SecurityError> {
         let unusable = |reason: String| SecurityError::pem("a certificate", reason);
         let first = chain
             .first()

@@ -13,7 +13,7 @@ use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 
 use super::peer::moment;
-use crate::security::{SecurityError, files};
+use crate::{SecurityError, files};
 
 /// SHA-256 of a CA certificate in DER form; shown as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -167,7 +167,7 @@ impl Trust {
 }
 
 /// A certificate in PEM form.
-pub(in crate::security) fn pem_of(certificate: &CertificateDer<'_>) -> String {
+pub(crate) fn pem_of(certificate: &CertificateDer<'_>) -> String {
     pem_block("CERTIFICATE", certificate)
 }
 
@@ -204,7 +204,7 @@ impl fmt::Debug for Trust {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::{Ca, KeyRequest};
+    use crate::{Ca, KeyRequest};
 
     #[test]
     fn only_a_single_ca_certificate_is_taken() {

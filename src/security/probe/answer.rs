@@ -10,8 +10,8 @@ use super::{
     proof::{Proof, Transcript},
 };
 use crate::{
+    Fingerprint, JoinToken,
     model::{Name, Versions},
-    security::{self, Fingerprint, JoinToken},
 };
 
 /// Who listens.
@@ -57,10 +57,10 @@ pub async fn answer(
     take: impl FnOnce(Invitation) -> bool,
 ) -> Result<(), ProbeError> {
     let connection = stream.get_ref().1;
-    if !security::speaks_probe(connection) {
+    if !crate::speaks_probe(connection) {
         return Err(ProbeError::Foreign);
     }
-    let binding = security::channel_binding(connection)?;
+    let binding = crate::channel_binding(connection)?;
     let ask: ProbeHello = read(stream).await?;
     let Ok(version) = Versions::common(PROTOCOL, ask.protocol) else {
         write(stream, &ProbeReply::Versions(PROTOCOL)).await?;

@@ -18,9 +18,9 @@ use super::{
     proof::{Proof, Transcript},
 };
 use crate::{
+    Fingerprint, SecurityError,
     destinations::{Destinations, Forbidden},
     model::{Cidr, Name, OPEN_ENGINE_PORT, SecretHash},
-    security::{self, Fingerprint, SecurityError},
 };
 
 /// What is at a place.
@@ -92,7 +92,7 @@ impl Prober {
     /// `Tls`.
     pub fn new(destinations: Destinations) -> Result<Self, SecurityError> {
         Ok(Self {
-            tls: security::probe_client()?,
+            tls: crate::probe_client()?,
             destinations,
         })
     }
@@ -198,10 +198,10 @@ impl Prober {
         stream.set_nodelay(true)?;
         let connector = TlsConnector::from(self.tls.clone());
         // Whatever fails here did not speak our TLS; it may speak something else.
-        let connected = connector.connect(security::manager_name(), stream).await;
+        let connected = connector.connect(crate::manager_name(), stream).await;
         let mut stream = connected.map_err(|_| ProbeError::Foreign)?;
-        let key = security::probed_key(stream.get_ref().1).ok_or(ProbeError::Foreign)?;
-        let binding = security::channel_binding(stream.get_ref().1)?;
+        let key = crate::probed_key(stream.get_ref().1).ok_or(ProbeError::Foreign)?;
+        let binding = crate::channel_binding(stream.get_ref().1)?;
         let ours = nonce()?;
         let ask = ProbeHello {
             protocol: PROTOCOL,

@@ -13,7 +13,7 @@
 //!
 //! `K` is derived from the hash of the join token's secret, which the runner computes and the managers store. The
 //! transcript contains both nonces, the version, the token's id, the runner's name and key, and a secret of the
-//! TLS connection ([`crate::security::channel_binding`]). A runner without a token is recorded as a candidate (not trusted yet).
+//! TLS connection ([`crate::channel_binding`]). A runner without a token is recorded as a candidate (not trusted yet).
 //! Once an operator has approved its key, a manager connects again, verifies that key, and sends an invitation
 //! with a join token for this one runner.
 //!
@@ -55,7 +55,7 @@ pub use self::{
     answer::{Host, Invitation, answer},
     dial::{Opened, ProbeResult, Prober},
 };
-use crate::{model::Versions, security::SecurityError, wire::WireError};
+use crate::{SecurityError, model::Versions, wire::WireError};
 
 /// The versions of the messages that are spoken here.
 const PROTOCOL: Versions = Versions::only(1);

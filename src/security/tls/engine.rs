@@ -13,7 +13,7 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 
-use crate::security::{SecurityError, files};
+use crate::{SecurityError, files};
 
 /// The engine's CA certificate.
 const CA: &str = "ca.pem";
@@ -107,7 +107,7 @@ fn taken<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::{Ca, files::Access};
+    use crate::{Ca, files::Access};
 
     fn put(dir: &Path, name: &str, text: &str) {
         files::write(&dir.join(name), text.as_bytes(), Access::Secret).unwrap();
@@ -145,11 +145,7 @@ mod tests {
         );
 
         put(dir, CERT, &leaf.chain_pem());
-        put(
-            dir,
-            KEY,
-            &crate::security::KeyRequest::generate().unwrap().key_pem,
-        );
+        put(dir, KEY, &crate::KeyRequest::generate().unwrap().key_pem);
         assert!(words().contains("do not match"), "{}", words());
         put(dir, KEY, &files::read(&kept).unwrap());
         engine_client(dir).unwrap();

@@ -11,7 +11,7 @@ use rustls::{
 use zeroize::Zeroizing;
 
 use super::provider;
-use crate::security::SecurityError;
+use crate::SecurityError;
 
 /// A certificate chain and its key, and the PEM files that they were read from.
 #[derive(Debug)]

@@ -18,8 +18,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::provider;
 use crate::{
+    Credentials, PeerIdentity, PeerRole,
     model::{KeyFingerprint, ManagerId, ManagerPin},
-    security::{Credentials, PeerIdentity, PeerRole},
 };
 
 /// By which keys others are known here.
@@ -45,7 +45,7 @@ impl KeyPins for NoPins {}
 
 /// Takes managers alone, each with its own key.
 #[derive(Debug)]
-pub(in crate::security) struct Managers {
+pub(crate) struct Managers {
     pub credentials: Arc<Credentials>,
     pub pins: Arc<dyn KeyPins>,
 }
@@ -71,7 +71,7 @@ impl Managers {
 /// Accepts clients without a certificate, and clients with a certificate from a trusted CA. A known runner is accepted only with
 /// its pinned key, even if its certificate has expired.
 #[derive(Debug)]
-pub(in crate::security) struct OptionalClientVerifier {
+pub(crate) struct OptionalClientVerifier {
     pub credentials: Arc<Credentials>,
     pub pins: Arc<dyn KeyPins>,
 }

@@ -14,9 +14,9 @@ use zeroize::Zeroizing;
 
 use super::{OUTSIDE, provider};
 use crate::{
+    Leaf, SecurityError,
     model::{HostName, Timestamp},
     root_certificates,
-    security::{Leaf, SecurityError},
 };
 
 /// A new private key, and a request to certify it for one host.

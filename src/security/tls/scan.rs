@@ -15,7 +15,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, CommonState, ConnectionCommon, ServerConfig};
 
 use super::{Takes, UnknownCaVerifier};
-use crate::security::{Fingerprint, Leaf, MANAGER_NAME, SecurityError, files};
+use crate::{Fingerprint, Leaf, MANAGER_NAME, SecurityError, files};
 
 /// What both sides call the protocol inside, so that it is not taken for another one's TLS.
 const ALPN: &[u8] = b"quorate-probe";

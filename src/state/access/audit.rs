@@ -13,15 +13,13 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::{
+    State,
+    cluster::{events, quota::bounded},
     command::{
         AgentCommand, Command, EmergencyCommand, HubCommand, MigrationCommand, Principal, Proposal,
         Selection, SsoCommand,
     },
     model::{Name, Revision, Role, Timestamp},
-    state::{
-        State,
-        cluster::{events, quota::bounded},
-    },
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -49,7 +47,7 @@ pub struct AuditRecord {
 
 /// The records that are kept, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct Audit {
+pub(crate) struct Audit {
     #[serde(deserialize_with = "events::read")]
     cluster: Vector<Arc<AuditRecord>>,
     #[serde(deserialize_with = "events::read")]
@@ -90,7 +88,7 @@ impl Audit {
     }
 
     /// Whether they are in order and within their bounds.
-    pub(in crate::state) fn is_sound(&self, revision: Revision) -> bool {
+    pub(crate) fn is_sound(&self, revision: Revision) -> bool {
         self.kinds().into_iter().all(|kept| {
             let ascend = kept
                 .iter()
@@ -103,7 +101,7 @@ impl Audit {
 
 impl State {
     /// What there will be to tell of a proposal if it takes effect; nothing of what no client asked for.
-    pub(in crate::state) fn asked_for(&self, proposal: &Proposal) -> Option<AuditRecord> {
+    pub(crate) fn asked_for(&self, proposal: &Proposal) -> Option<AuditRecord> {
         if let Command::Hub(HubCommand::NoteRefusal {
             placement,
             offence,
@@ -158,7 +156,7 @@ impl State {
     }
 
     /// Notes what took effect.
-    pub(in crate::state) fn note_audit(&mut self, command: &Command, record: Option<AuditRecord>) {
+    pub(crate) fn note_audit(&mut self, command: &Command, record: Option<AuditRecord>) {
         match record {
             // A viewer can sign in as often as it likes, and must not push out the records of changes.
             Some(record) if matches!(command, Command::Sso(SsoCommand::SignIn { .. })) => {

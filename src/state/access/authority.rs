@@ -1,9 +1,9 @@
 //! Which CAs count, and when another one takes over.
 
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{Authority, Revision, TrustedCa},
-    state::{Decision, State},
 };
 
 /// How many count at a time. Whoever replaces them more often waits until runners have followed.
@@ -11,7 +11,7 @@ const MOST: usize = 12;
 
 impl State {
     /// An administrator wants another CA to take over.
-    pub(in crate::state) fn ask_for_ca(&mut self, reason: &str) -> Decision {
+    pub(crate) fn ask_for_ca(&mut self, reason: &str) -> Decision {
         let busy = |why: &str| Err(Rejection::Busy(why.into()));
         match self.authority.cas.len() {
             0 => busy("the cluster is not initialized yet: try again in a moment"),
@@ -28,14 +28,14 @@ impl State {
     }
 
     /// Has whoever leads make another CA.
-    pub(in crate::state) fn want_ca(&mut self, reason: &str) {
+    pub(crate) fn want_ca(&mut self, reason: &str) {
         self.authority.wanted = Some(reason.to_owned());
         // Who was handed the keys of one that is being made may be why another one is wanted now.
         self.authority.version = self.revision;
     }
 
     /// From here on this CA signs.
-    pub(in crate::state) fn trust_ca(&mut self, fingerprint: [u8; 32], version: Revision) -> Decision {
+    pub(crate) fn trust_ca(&mut self, fingerprint: [u8; 32], version: Revision) -> Decision {
         self.expect_authority(version)?;
         let mut cas = self.authority.cas.clone();
         cas.push(TrustedCa {
@@ -55,7 +55,7 @@ impl State {
     }
 
     /// Those that are needed no more are dropped.
-    pub(in crate::state) fn drop_ended_cas(&mut self, version: Revision) -> Decision {
+    pub(crate) fn drop_ended_cas(&mut self, version: Revision) -> Decision {
         self.expect_authority(version)?;
         let ended = self.ended_cas();
         self.authority.cas.drain(..ended);

@@ -3,17 +3,17 @@
 //! A known manager or runner is identified by its key, because anyone with the CA's key can make a certificate.
 
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection},
     model::{
         Container, ContainerId, IncarnationClaim, KeyFingerprint, ManagerId, ManagerPin, READMIT_SETTING,
         RunnerPin,
     },
-    state::{Decision, State},
 };
 
 impl State {
     /// One that is told late must not bring a removed manager back, and no other one may take its key over.
-    pub(in crate::state) fn pin_manager(&mut self, id: ManagerId, key: KeyFingerprint) -> Decision {
+    pub(crate) fn pin_manager(&mut self, id: ManagerId, key: KeyFingerprint) -> Decision {
         if self.manager_pin(id).retired {
             return Err(Rejection::Refused(format!("manager {id} was removed")));
         }
@@ -36,12 +36,7 @@ impl State {
     }
 
     /// An id never has another key: who takes a record over gets another id.
-    pub(in crate::state) fn pin_runner(
-        &mut self,
-        id: ContainerId,
-        key: KeyFingerprint,
-        ca: [u8; 32],
-    ) -> Decision {
+    pub(crate) fn pin_runner(&mut self, id: ContainerId, key: KeyFingerprint, ca: [u8; 32]) -> Decision {
         let container = self.known_container(id)?;
         if self.runner_pins.get(&id).is_some_and(|known| known.key != key) {
             let why = format!(
@@ -88,7 +83,7 @@ impl State {
     }
 
     /// Cordons the container of a runner whose certificate has expired, until an operator readmits it.
-    pub(in crate::state) fn quarantine(&mut self, id: ContainerId) -> Decision {
+    pub(crate) fn quarantine(&mut self, id: ContainerId) -> Decision {
         let known = self.known_container(id)?;
         let Some(pin) = self.runner_pins.get(&id).copied() else {
             let why = format!("no key is registered for container `{}`", known.name);

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection, SsoCommand},
     model::{IssuerKeys, Name, ObjectKind, Revision, SsoRule, SsoRuleSpec, Timestamp, Token, TokenId},
-    state::{Decision, State},
 };
 
 const MAX_RULES: usize = 256;
@@ -26,7 +26,7 @@ fn is_expired_sign_in(token: &Token, now: Timestamp) -> bool {
 }
 
 impl State {
-    pub(in crate::state) fn decide_sso(&mut self, command: &SsoCommand) -> Decision {
+    pub(crate) fn decide_sso(&mut self, command: &SsoCommand) -> Decision {
         match command {
             SsoCommand::PutRule {
                 name,

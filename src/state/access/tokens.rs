@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{JoinRole, JoinToken, JoinTokenId, ObjectKind, Token, TokenId},
-    state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn insert_token(&mut self, token: &Token) {
+    pub(crate) fn insert_token(&mut self, token: &Token) {
         let token = Token {
             version: self.revision,
             ..token.clone()
@@ -17,7 +17,7 @@ impl State {
         self.tokens.insert(token.id, Arc::new(token));
     }
 
-    pub(in crate::state) fn insert_join_token(&mut self, token: &JoinToken) {
+    pub(crate) fn insert_join_token(&mut self, token: &JoinToken) {
         let token = JoinToken {
             version: self.revision,
             ..token.clone()
@@ -26,7 +26,7 @@ impl State {
     }
 
     /// The number of API tokens that do not come from single sign-on.
-    pub(in crate::state) fn static_token_count(&self) -> usize {
+    pub(crate) fn static_token_count(&self) -> usize {
         self.tokens
             .values()
             .filter(|token| token.identity.is_none())
@@ -34,7 +34,7 @@ impl State {
     }
 
     /// Refuses to revoke the last admin token without an expiry, because nobody could create another one.
-    pub(in crate::state) fn revoke_token(&mut self, id: TokenId) -> Decision {
+    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Decision {
         let token = self.tokens.get(&id).ok_or_else(|| Rejection::NotFound {
             kind: ObjectKind::Token,
             name: id.to_string(),
@@ -54,7 +54,7 @@ impl State {
     }
 
     /// Spends one use of a join token, and gives it as it was before.
-    pub(in crate::state) fn use_join_token(
+    pub(crate) fn use_join_token(
         &mut self,
         id: JoinTokenId,
         role: JoinRole,

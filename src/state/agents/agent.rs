@@ -3,18 +3,16 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
+    Decision, Index, State,
+    cluster::quota::{MAX_AGENTS, room},
     command::{AgentCommand, Outcome, Precondition, Rejection},
     model::{Agent, AgentId, AgentSpec, AgentState, Desired, Name, ObjectKind},
-    state::{
-        Decision, Index, State,
-        cluster::quota::{MAX_AGENTS, room},
-    },
 };
 
 pub(super) const WOKEN_BY_OPERATOR: &str = "woken by an operator";
 
 impl State {
-    pub(in crate::state) fn decide_agent(&mut self, command: &AgentCommand) -> Decision {
+    pub(crate) fn decide_agent(&mut self, command: &AgentCommand) -> Decision {
         match command {
             AgentCommand::Deploy { id, spec } => self.deploy(*id, spec),
             AgentCommand::SetDesired {
@@ -193,7 +191,7 @@ impl State {
     }
 
     /// Gives replicas that have ended in such a state a new placement, and so a new epoch.
-    pub(in crate::state) fn revive(&mut self, id: AgentId, which: impl Fn(AgentState) -> bool) {
+    pub(crate) fn revive(&mut self, id: AgentId, which: impl Fn(AgentState) -> bool) {
         let replicas = self.agents.get(&id).map(|agent| self.replicas(agent));
         let run = self
             .agents
@@ -219,7 +217,7 @@ impl State {
     }
 
     /// Changes an agent, and gives it a new version.
-    pub(in crate::state) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
+    pub(crate) fn change_agent(&mut self, id: AgentId, change: impl FnOnce(&mut Agent)) {
         if let Some(known) = self.agents.get(&id) {
             let mut agent = (**known).clone();
             self.index.forget_agent(&agent);
@@ -302,7 +300,7 @@ impl Index {
     }
 
     /// A rebuild of the index inserts the names separately, in their own order.
-    pub(in crate::state) fn note_agent_except_name(&mut self, agent: &Agent) {
+    pub(crate) fn note_agent_except_name(&mut self, agent: &Agent) {
         if agent.spec.expose.is_some() {
             self.exposed.insert(agent.spec.name.clone(), agent.id);
         }

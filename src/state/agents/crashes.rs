@@ -7,8 +7,8 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
+    State,
     model::{Agent, AgentKind, AgentState, Desired, MigrationCause, Placement, PlacementRole, ReplicaId},
-    state::State,
 };
 
 /// The consecutive moves after which a replica is in a crash loop.
@@ -71,7 +71,7 @@ impl State {
 
     /// The restarts that a replica keeps when this placement ends. A crash, a move and a lost container keep the count. A stop,
     /// an update and a restart by an operator reset it: clients take any restart after such a change for its failure.
-    pub(in crate::state) fn restarts_after(&self, ending: &Placement) -> u32 {
+    pub(crate) fn restarts_after(&self, ending: &Placement) -> u32 {
         let id = ending.replica;
         let agent = self.agents.get(&id.agent).filter(|_| self.is_v3());
         let agent = agent.filter(|agent| agent.wants(id.ordinal) && !agent.is_outdated(ending));
@@ -95,7 +95,7 @@ impl State {
     }
 
     /// Retries the services that were left in a crash loop before cluster version 3.
-    pub(in crate::state) fn retry_abandoned_services(&mut self) {
+    pub(crate) fn retry_abandoned_services(&mut self) {
         let is_abandoned = |agent: &&Arc<Agent>| {
             agent.spec.kind == AgentKind::Service
                 && agent.desired == Desired::Running

@@ -6,11 +6,11 @@
 
 use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
+    State,
     model::{
         Agent, AgentKind, Desired, MigrationCause, Placement, PlacementRole, ReplicaId, Rollout,
         hub::MailboxId,
     },
-    state::State,
 };
 
 impl State {
@@ -73,7 +73,7 @@ impl State {
 
     /// Whether an update starts the agent's new process before it stops the old one, because no other replica can serve. The
     /// messages that the old process holds would be delivered again, so this excludes agents that get messages.
-    pub(in crate::state) fn starts_successor_first(&self, agent: &Agent) -> bool {
+    pub(crate) fn starts_successor_first(&self, agent: &Agent) -> bool {
         self.is_v3()
             && agent.spec.replicas == 1
             && agent.spec.serves_beside_successor()

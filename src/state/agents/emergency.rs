@@ -12,20 +12,20 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Decision, State,
     command::{EmergencyCommand, Outcome, Rejection},
     model::{
         Agent, AgentId, Constraints, Container, ContainerState, Desired, DisconnectPolicy, EmergencyStop,
         EmergencyStopId, EventType, Name, ObjectKind, Subject, named::named,
     },
-    state::{Decision, State},
 };
 
 /// The maximum number of active stops.
-pub(in crate::state) const MAX_ACTIVE: usize = 100;
+pub(crate) const MAX_ACTIVE: usize = 100;
 /// The number of resumed stops whose records are kept.
-pub(in crate::state) const KEEP_RESUMED: usize = 100;
+pub(crate) const KEEP_RESUMED: usize = 100;
 /// An entry pauses or resumes no further agent after this many replicas.
-pub(in crate::state) const BATCH: usize = 5_000;
+pub(crate) const BATCH: usize = 5_000;
 
 /// The reason of a placement that was still stopping when its agent was resumed. Reports are compared with it, so a change
 /// needs a new cluster version.
@@ -35,7 +35,7 @@ pub(super) const RESUMED_WHILE_STOPPING: &str =
 /// The effect of emergency stops on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub(in crate::state) struct Hold {
+pub(crate) struct Hold {
     /// The active stops that cover the agent, oldest first. Empty while the agent waits for its turn to be resumed.
     stops: Vec<EmergencyStopId>,
     /// Whether the agent is resumed after the last stop. False if an operator paused, stopped or deleted it, before or since.
@@ -46,7 +46,7 @@ named!(Hold, omit & []);
 
 impl Hold {
     /// Whether the agent still has to be paused or resumed.
-    pub(in crate::state) fn is_due(&self, agent: &Agent) -> bool {
+    pub(crate) fn is_due(&self, agent: &Agent) -> bool {
         self.stops.is_empty() || agent.desired == Desired::Running
     }
 }
@@ -119,11 +119,7 @@ impl State {
     }
 
     /// The active stop that a request with this selector and reason repeats. Such a request extends it instead of adding another.
-    pub(in crate::state) fn repeated_stop(
-        &self,
-        selector: &Constraints,
-        reason: &str,
-    ) -> Option<&Arc<EmergencyStop>> {
+    pub(crate) fn repeated_stop(&self, selector: &Constraints, reason: &str) -> Option<&Arc<EmergencyStop>> {
         self.emergency_stops()
             .find(|stop| stop.is_active() && stop.selector == *selector && stop.reason == reason)
     }
@@ -333,7 +329,7 @@ impl State {
     }
 
     /// Describes the first broken invariant of emergency stops.
-    pub(in crate::state) fn emergency_violation(&self) -> Option<String> {
+    pub(crate) fn emergency_violation(&self) -> Option<String> {
         let mut counts = BTreeMap::new();
         for (id, hold) in &self.holds {
             let is_sound = self.agents.get(id).is_some_and(|agent| match agent.desired {

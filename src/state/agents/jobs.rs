@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
+    State,
+    cluster::quota::bounded,
     command::Rejection,
     model::{
         Agent, AgentSpec, AgentState, ContainerId, ContainerState, Desired, OnDeadline, Placement,
         PlacementRole, Replica, ReplicaId, Timestamp, session::PlacementReport,
     },
-    state::{State, cluster::quota::bounded},
 };
 
 impl State {
@@ -24,7 +25,7 @@ impl State {
         Some((agent.as_ref(), replica))
     }
 
-    pub(in crate::state) fn starts_at_most_once(&self, id: ReplicaId) -> bool {
+    pub(crate) fn starts_at_most_once(&self, id: ReplicaId) -> bool {
         self.agents
             .get(&id.agent)
             .is_some_and(|agent| agent.spec.at_most_once)
@@ -52,7 +53,7 @@ impl State {
     }
 
     /// Starts the count for the jobs that are running when the cluster is finalized.
-    pub(in crate::state) fn count_first_attempts(&mut self) {
+    pub(crate) fn count_first_attempts(&mut self) {
         for one in self.placements.clone().values() {
             let is_live = one.role == PlacementRole::Active && self.shall_run(one) && !one.is_terminal();
             if is_live && self.spec_of(one).is_some_and(|spec| spec.is_job()) {

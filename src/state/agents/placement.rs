@@ -9,23 +9,23 @@ use imbl::{OrdMap, OrdSet};
 
 use super::fit::FeasibilityChecker;
 use crate::{
+    Decision, Index, State,
     command::{Binding, Outcome, Preemption, Rejection},
     model::{
         AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Placement, PlacementId,
         PlacementRole, ReplicaId,
     },
-    state::{Decision, Index, State},
 };
 
 /// All placements.
-pub(in crate::state) type Placements = OrdMap<PlacementId, Arc<Placement>>;
+pub(crate) type Placements = OrdMap<PlacementId, Arc<Placement>>;
 
 /// The placements of each replica.
-pub(in crate::state) type ByReplica = OrdSet<(ReplicaId, PlacementId)>;
+pub(crate) type ByReplica = OrdSet<(ReplicaId, PlacementId)>;
 
 impl State {
     /// Makes one placement if the state still is as the plan saw it.
-    pub(in crate::state) fn bind(&mut self, binding: &Binding) -> bool {
+    pub(crate) fn bind(&mut self, binding: &Binding) -> bool {
         let id = binding.replica;
         let Some(agent) = self.agents.get(&id.agent) else {
             return false;
@@ -53,7 +53,7 @@ impl State {
     }
 
     /// Makes a placement. An active one begins a new epoch.
-    pub(in crate::state) fn add_placement(
+    pub(crate) fn add_placement(
         &mut self,
         replica: ReplicaId,
         generation: Generation,
@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Notes that a replica has got an active placement in this entry.
-    pub(in crate::state) fn begin_epoch(&mut self, id: ReplicaId) {
+    pub(crate) fn begin_epoch(&mut self, id: ReplicaId) {
         let epoch = self.revision;
         if let Some(container) = self.active(id).map(|placement| placement.container) {
             self.note_start(id, container);
@@ -105,7 +105,7 @@ impl State {
     }
 
     /// Gives the room of some placements to a more important replica, whose process starts once theirs have ended.
-    pub(in crate::state) fn preempt(&mut self, Preemption { binding, victims }: &Preemption) -> Decision {
+    pub(crate) fn preempt(&mut self, Preemption { binding, victims }: &Preemption) -> Decision {
         let outdated = || Rejection::Busy("the state has changed since the preemption was planned".into());
         let spec = &self.agents.get(&binding.replica.agent).ok_or_else(outdated)?.spec;
         let reason = self.reasons().preempted_by(&spec.name);
@@ -157,7 +157,7 @@ impl State {
     }
 
     /// Requests that a placement stop. Its replica is then rescheduled if it should still run.
-    pub(in crate::state) fn stop_placement(&mut self, known: &Arc<Placement>, reason: &str) {
+    pub(crate) fn stop_placement(&mut self, known: &Arc<Placement>, reason: &str) {
         if known.is_terminal() || planted!(ReplacedBeforeStopped) {
             self.end_placement(known, None);
         } else if !known.leaving {
@@ -177,7 +177,7 @@ impl State {
 
     /// Ends a placement. Its replica's epoch stays, so that the next one is greater. The last one of an agent
     /// that is to be forgotten takes it along.
-    pub(in crate::state) fn end_placement(&mut self, known: &Arc<Placement>, reason: Option<Arc<str>>) {
+    pub(crate) fn end_placement(&mut self, known: &Arc<Placement>, reason: Option<Arc<str>>) {
         self.index.forget_placement(known, self.holding(known).as_deref());
         let old = self.placements.remove(&known.id);
         self.written.placements.entry(known.id).or_insert(old);
@@ -215,7 +215,7 @@ impl State {
     }
 
     /// Ends the placements in a container whose specs `which` picks.
-    pub(in crate::state) fn end_placements(
+    pub(crate) fn end_placements(
         &mut self,
         id: ContainerId,
         reason: &str,
@@ -230,7 +230,7 @@ impl State {
     }
 
     /// After a runner's restart: nothing is known of its processes until it has taken them up, or started them again.
-    pub(in crate::state) fn note_runner_restart(&mut self, id: ContainerId) {
+    pub(crate) fn note_runner_restart(&mut self, id: ContainerId) {
         for known in self.placements_in(id).cloned().collect::<Vec<_>>() {
             if self.shall_run(&known) && !known.is_terminal() {
                 self.tell_placement(&known, AgentState::Assigned, "its runner restarted");
@@ -239,7 +239,7 @@ impl State {
     }
 
     /// Records in a container's placements whether its runner responds, so that all views of their replicas show it.
-    pub(in crate::state) fn note_responsiveness(&mut self, id: ContainerId, unresponsive: bool) {
+    pub(crate) fn note_responsiveness(&mut self, id: ContainerId, unresponsive: bool) {
         let outdated = self
             .placements_in(id)
             .filter(|one| one.unresponsive != unresponsive);
@@ -252,7 +252,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn put_placement(&mut self, placement: Placement) {
+    pub(crate) fn put_placement(&mut self, placement: Placement) {
         let placement = Arc::new(placement);
         self.index
             .note_placement(&placement, self.holding(&placement).as_deref());
@@ -265,7 +265,7 @@ impl State {
         self.written.placements.entry(id).or_insert(old);
     }
 
-    pub(in crate::state) fn replace_placement(&mut self, old: &Arc<Placement>, mut new: Placement) {
+    pub(crate) fn replace_placement(&mut self, old: &Arc<Placement>, mut new: Placement) {
         new.version = self.revision;
         self.index.forget_placement(old, self.holding(old).as_deref());
         self.put_placement(new);
@@ -298,7 +298,7 @@ impl State {
     }
 
     /// The spec whose resources and ports a placement holds, if it holds any.
-    pub(in crate::state) fn holding(&self, placement: &Placement) -> Option<Arc<AgentSpec>> {
+    pub(crate) fn holding(&self, placement: &Placement) -> Option<Arc<AgentSpec>> {
         self.spec_of(placement)
             .filter(|_| placement.takes_room())
             .cloned()
@@ -322,10 +322,7 @@ impl State {
     }
 
     /// The placements of a replica: two while it is moved.
-    pub(in crate::state) fn placements_of_replica(
-        &self,
-        replica: ReplicaId,
-    ) -> impl Iterator<Item = &Arc<Placement>> {
+    pub(crate) fn placements_of_replica(&self, replica: ReplicaId) -> impl Iterator<Item = &Arc<Placement>> {
         of_replica(replica, &self.placements, &self.index.by_replica)
     }
 
@@ -345,7 +342,7 @@ impl State {
 }
 
 /// The placements of a replica, by id.
-pub(in crate::state) fn of_replica<'a>(
+pub(crate) fn of_replica<'a>(
     replica: ReplicaId,
     placements: &'a Placements,
     by_replica: &'a ByReplica,
@@ -382,7 +379,7 @@ impl Index {
         next.is_some_and(|(replica, _)| replica.agent == agent)
     }
 
-    pub(in crate::state) fn note_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {
+    pub(crate) fn note_placement(&mut self, placement: &Placement, holding: Option<&AgentSpec>) {
         if placement.displaced.is_some() && !placement.leaving {
             self.displaced.insert(placement.id);
         }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use super::fit::{self, Needs};
 use crate::{
+    State,
+    cluster::quota::bounded,
     model::{
         Agent, BundleId, ContainerId, Placement, PlacementId, PlacementRole, Prefetch, Revision, Rollout,
     },
-    state::{State, cluster::quota::bounded},
 };
 
 /// How far a placement's runner is with the bundles of a rollout.
@@ -82,7 +83,7 @@ impl State {
     }
 
     /// Records a runner's report. A repeated or outdated one changes nothing.
-    pub(in crate::state) fn record_prefetch(
+    pub(crate) fn record_prefetch(
         &mut self,
         container: ContainerId,
         placement: PlacementId,

@@ -5,8 +5,9 @@ use std::{sync::Arc, time::Duration};
 use imbl::OrdSet;
 
 use crate::{
+    Index, State,
+    cluster::quota::bounded,
     model::{Agent, AgentId, AgentState, ContainerId, Desired, Placement, Replica, ReplicaId, Revision},
-    state::{Index, State, cluster::quota::bounded},
 };
 
 /// How long a replica waits for a container before it is called unschedulable.
@@ -50,7 +51,7 @@ impl ReplicaStatus {
 
 impl State {
     /// Changes what outlives placements, and gives the agent a new version.
-    pub(in crate::state) fn change_replica(&mut self, id: ReplicaId, change: impl FnOnce(&mut Replica)) {
+    pub(crate) fn change_replica(&mut self, id: ReplicaId, change: impl FnOnce(&mut Replica)) {
         let agent = self.touch_agent(id.agent);
         if let Some(replica) = agent.and_then(|agent| agent.replicas.get_mut(id.ordinal)) {
             let (before, had_ended) = (replica.earlier_restarts, replica.ended.is_some());
@@ -65,7 +66,7 @@ impl State {
     }
 
     /// Gives an agent a new version.
-    pub(in crate::state) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
+    pub(crate) fn touch_agent(&mut self, id: AgentId) -> Option<&mut Agent> {
         let agent = self.agents.get_mut(&id)?;
         self.written
             .agents
@@ -77,7 +78,7 @@ impl State {
     }
 
     /// Keeps the indexes of replicas in step.
-    pub(in crate::state) fn note_replica(&mut self, id: ReplicaId) {
+    pub(crate) fn note_replica(&mut self, id: ReplicaId) {
         let active = self.active(id).cloned();
         let agent = self.agents.get(&id.agent).map(Arc::as_ref);
         self.index.note_replica(id, agent, active.as_deref());
@@ -145,7 +146,7 @@ impl State {
     }
 }
 
-pub(in crate::state) fn status(
+pub(crate) fn status(
     cluster: &State,
     agent: &Agent,
     id: ReplicaId,
@@ -186,7 +187,7 @@ pub(in crate::state) fn status(
     }
 }
 
-pub(in crate::state) fn state_of(
+pub(crate) fn state_of(
     agent: &Agent,
     id: ReplicaId,
     replica: &Replica,
@@ -203,12 +204,7 @@ pub(in crate::state) fn state_of(
 }
 
 impl Index {
-    pub(in crate::state) fn note_replica(
-        &mut self,
-        id: ReplicaId,
-        agent: Option<&Agent>,
-        active: Option<&Placement>,
-    ) {
+    pub(crate) fn note_replica(&mut self, id: ReplicaId, agent: Option<&Agent>, active: Option<&Placement>) {
         let wanted = agent.filter(|agent| agent.wants(id.ordinal));
         let wanted = wanted.and_then(|agent| agent.replica(id.ordinal));
         let crashed =

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
+    State,
+    cluster::quota::bounded,
     model::{
         AgentState, Container, ContainerId, Desired, Placement, PlacementRole, session::PlacementReport,
     },
-    state::{State, cluster::quota::bounded},
 };
 
 impl State {
@@ -21,7 +22,7 @@ impl State {
     }
 
     /// Takes a report of a container's runner in.
-    pub(in crate::state) fn report(&mut self, container: &Container, report: &PlacementReport) {
+    pub(crate) fn report(&mut self, container: &Container, report: &PlacementReport) {
         let reported = self.reported(container, report);
         if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal()) {
             self.note_unsaved(known, &report.reason);

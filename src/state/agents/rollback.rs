@@ -1,9 +1,9 @@
 //! Chooses the generation that a rollback returns to.
 
 use crate::{
+    ReplicaStatus, State,
     command::Rejection,
     model::{Agent, AgentState, Generation, PastSpec, Placement, RolloutState},
-    state::{ReplicaStatus, State},
 };
 
 impl State {
@@ -42,7 +42,7 @@ impl State {
 }
 
 /// Generation `to`, or else the last one that ran a different process and worked.
-pub(in crate::state) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec, Rejection> {
+pub(crate) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec, Rejection> {
     let name = &agent.spec.name;
     let missing = |what: &str| {
         Rejection::Busy(format!(

@@ -15,11 +15,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::prefetch::Progress;
 use crate::{
+    ReplicaStatus, State,
+    cluster::quota::bounded,
     model::{
         Agent, AgentId, AgentKind, AgentState, Desired, FailurePolicy, Migration, MigrationCause, Placement,
         PlacementRole, ReplicaId, Rollout, RolloutState, Timestamp,
     },
-    state::{ReplicaStatus, State, cluster::quota::bounded},
 };
 
 /// How long after a rollout repeated crashes still make it fail.
@@ -267,7 +268,7 @@ impl State {
     }
 
     /// Stops a placement whose turn it is.
-    pub(in crate::state) fn replace_outdated(&mut self, placement: &Arc<Placement>) {
+    pub(crate) fn replace_outdated(&mut self, placement: &Arc<Placement>) {
         let generation = self
             .agents
             .get(&placement.replica.agent)
@@ -278,7 +279,7 @@ impl State {
     }
 
     /// The roll-out has begun with one more replica.
-    pub(in crate::state) fn note_replacement(&mut self, id: ReplicaId) {
+    pub(crate) fn note_replacement(&mut self, id: ReplicaId) {
         let now = self.now;
         self.change_replica(id, |replica| replica.begin_anew(now));
         self.change_agent(id.agent, |agent| {
@@ -290,7 +291,7 @@ impl State {
     }
 
     /// The placements of an agent whose turn it is to be replaced by a migration.
-    pub(in crate::state) fn due_for_handover(&self, agent: &Agent) -> Vec<Arc<Placement>> {
+    pub(crate) fn due_for_handover(&self, agent: &Agent) -> Vec<Arc<Placement>> {
         match self.step(agent, self.now) {
             Some(Step::HandOver(placements)) => placements,
             _ => Vec::new(),

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use crate::{
+    Index, State,
     command::DueRun,
     model::{
         Agent, AgentId, AgentState, Desired, EventType, JobRun, JobRuns, OverlapPolicy, RunResult, Subject,
         Timestamp, hub::Occurrence,
     },
-    state::{Index, State},
 };
 
 /// The number of runs that one log entry starts.

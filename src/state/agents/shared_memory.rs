@@ -5,8 +5,8 @@
 use imbl::OrdMap;
 
 use crate::{
+    State,
     model::{Container, ContainerId, EngineId, JoinTokenId, Resources},
-    state::State,
 };
 
 /// Identifies the containers that share one machine's memory.
@@ -39,21 +39,21 @@ impl MemoryGroup {
 
 /// The group of each container that has one, and the bytes that are reserved in each group.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::state) struct SharedMemory {
+pub(crate) struct SharedMemory {
     groups: OrdMap<ContainerId, MemoryGroup>,
     reserved: OrdMap<MemoryGroup, u128>,
 }
 
 impl SharedMemory {
     /// Adds a container in which `bytes` are reserved already.
-    pub(in crate::state) fn insert(&mut self, container: &Container, bytes: u64) {
+    pub(crate) fn insert(&mut self, container: &Container, bytes: u64) {
         if let Some(group) = MemoryGroup::of(container) {
             self.groups.insert(container.id, group);
             self.reserve(container.id, bytes);
         }
     }
 
-    pub(in crate::state) fn remove(&mut self, container: ContainerId, bytes: u64) {
+    pub(crate) fn remove(&mut self, container: ContainerId, bytes: u64) {
         self.release(container, bytes);
         self.groups.remove(&container);
     }

@@ -11,17 +11,17 @@ use std::{cmp::Reverse, sync::Arc};
 use imbl::OrdSet;
 
 use crate::{
+    Decision, State,
     command::{Command, Outcome, SleepCommand},
     model::{
         Agent, AgentId, AgentSpec, AgentState, ContainerId, Placement, PlacementId, ProcessActivity, Replica,
         ReplicaId, Timestamp, hub::MailboxId,
     },
-    state::{Decision, State},
 };
 
 /// The replicas of agents that may sleep.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::state) struct SleepIndex {
+pub(crate) struct SleepIndex {
     asleep: OrdSet<ReplicaId>,
     awake: OrdSet<ReplicaId>,
     /// The agents with a sleeping replica whose load or replicas the current entry has changed. It is empty between entries.
@@ -53,7 +53,7 @@ impl SleepIndex {
     }
 
     /// Schedules a check of the agent's load for the end of the current entry.
-    pub(in crate::state) fn recheck(&mut self, agent: AgentId) {
+    pub(crate) fn recheck(&mut self, agent: AgentId) {
         if !self.asleep.is_empty() && of_agent(&self.asleep, agent).next().is_some() {
             self.unchecked.insert(agent);
         }
@@ -122,7 +122,7 @@ impl State {
     }
 
     /// Wakes the replica that [`Self::replica_to_wake`] returns.
-    pub(in crate::state) fn wake_one(&mut self, agent: AgentId, ordinal: Option<u32>, reason: &str) {
+    pub(crate) fn wake_one(&mut self, agent: AgentId, ordinal: Option<u32>, reason: &str) {
         if let Some(id) = self.replica_to_wake(agent, ordinal) {
             self.wake(id, reason);
         }
@@ -136,7 +136,7 @@ impl State {
     }
 
     /// Wakes the replicas that the current entry has made necessary. Their events may be messages that wake others.
-    pub(in crate::state) fn wake_for_load(&mut self, command: &Command) {
+    pub(crate) fn wake_for_load(&mut self, command: &Command) {
         while !self.index.sleep.unchecked.is_empty() {
             let agents = std::mem::take(&mut self.index.sleep.unchecked).into_iter();
             let due: Vec<_> = agents.flat_map(|agent| self.due_to_wake(agent)).collect();
@@ -150,7 +150,7 @@ impl State {
     }
 
     /// The sleeping replicas that have messages of their own, and as many others as the agent's load needs.
-    pub(in crate::state) fn due_to_wake(&self, agent: AgentId) -> Vec<(ReplicaId, &'static str)> {
+    pub(crate) fn due_to_wake(&self, agent: AgentId) -> Vec<(ReplicaId, &'static str)> {
         let asleep = &self.index.sleep.asleep;
         let addressed = self.mailboxes_of(agent).filter_map(|(id, mailbox)| match id {
             MailboxId::Replica(id) if mailbox.load(1) > 0 && asleep.contains(id) => Some(*id),
@@ -253,7 +253,7 @@ impl State {
     }
 
     /// Checks the load of all agents that are awake, after the rules for waking have changed.
-    pub(in crate::state) fn recheck_sleepers(&mut self) {
+    pub(crate) fn recheck_sleepers(&mut self) {
         let agents: Vec<_> = self.awake_agents().map(|agent| agent.id).collect();
         agents
             .into_iter()

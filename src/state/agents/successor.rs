@@ -6,8 +6,9 @@ use std::{iter::Peekable, sync::Arc};
 
 use super::fit::{FeasibilityChecker, FilterFailure, Offer};
 use crate::{
+    State,
+    cluster::quota::bounded,
     model::{Agent, Container, Placement, PlacementRole, ReplicaId, Timestamp},
-    state::{State, cluster::quota::bounded},
 };
 
 impl State {

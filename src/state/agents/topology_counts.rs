@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    State,
     model::{Affinity, Agent, Container, Domain, Name},
-    state::State,
 };
 
 /// The number of one agent's replicas in each topology domain.

@@ -11,18 +11,18 @@ use super::{
     rollback,
 };
 use crate::{
+    Decision, State,
     command::{AgentEdit, Outcome, Rejection},
     model::{
         Agent, AgentId, AgentSpec, AgentState, Autoscale, Desired, Generation, Handover, PastSpec, Placement,
     },
-    state::{Decision, State},
 };
 
 /// Earlier generations that are kept for rollbacks.
 const HISTORY: Generation = 10;
 
 impl State {
-    pub(in crate::state) fn edit(&mut self, known: &Agent, edit: &AgentEdit) -> Decision {
+    pub(crate) fn edit(&mut self, known: &Agent, edit: &AgentEdit) -> Decision {
         not_removed(known)?;
         if matches!(edit, AgentEdit::Restart) {
             self.not_covered(known)?;
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Has all placements of now replaced.
-    pub(in crate::state) fn restart(&mut self, id: AgentId, reason: &str) {
+    pub(crate) fn restart(&mut self, id: AgentId, reason: &str) {
         if let Some(known) = self.agents.get(&id).cloned() {
             let revision = self.revision;
             self.change_agent(id, |agent| agent.restarted = revision);

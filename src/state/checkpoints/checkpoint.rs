@@ -10,11 +10,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::saves::Chain;
 use crate::{
+    Decision, Index, State,
     command::{CheckpointCommand, Outcome, Precondition, Rejection, Stored, Writer},
     model::{
         Agent, AgentId, Blob, BlobId, Checkpoint, Desired, ObjectKind, ReplicaId, Revision, save::Segment,
     },
-    state::{Decision, Index, State},
 };
 
 /// Where a checkpoint's data is.
@@ -25,7 +25,7 @@ pub(super) enum Content {
 }
 
 impl State {
-    pub(in crate::state) fn decide_checkpoint(&mut self, command: &CheckpointCommand) -> Decision {
+    pub(crate) fn decide_checkpoint(&mut self, command: &CheckpointCommand) -> Decision {
         match command {
             CheckpointCommand::Put {
                 replica,
@@ -310,7 +310,7 @@ impl State {
     }
 
     /// Forgets the checkpoints of an agent that is gone.
-    pub(in crate::state) fn drop_checkpoints(&mut self, agent: AgentId) {
+    pub(crate) fn drop_checkpoints(&mut self, agent: AgentId) {
         self.drop_unsaved(agent);
         self.drop_directories(agent);
         self.restore_points.remove(&agent);
@@ -321,7 +321,7 @@ impl State {
     }
 
     /// The size of an agent's checkpoints and of its unfinished saves.
-    pub(in crate::state) fn checkpoint_bytes(&self, agent: AgentId) -> u64 {
+    pub(crate) fn checkpoint_bytes(&self, agent: AgentId) -> u64 {
         let replicas = self.replicas_with_blobs(agent).into_iter();
         replicas
             .map(|replica| weight_of(&self.blobs_of(replica), &self.segments_of(replica)))
@@ -389,22 +389,22 @@ pub(super) fn no_replica(replica: ReplicaId) -> Rejection {
 }
 
 impl Index {
-    pub(in crate::state) fn note_blob(&mut self, blob: Blob) {
+    pub(crate) fn note_blob(&mut self, blob: Blob) {
         self.blob_bytes += blob.weight();
         self.name_blob(blob);
     }
 
     /// Keeps a blob, and counts nothing against the quota of checkpoints.
-    pub(in crate::state) fn name_blob(&mut self, blob: Blob) {
+    pub(crate) fn name_blob(&mut self, blob: Blob) {
         self.blobs.entry(blob.id).or_insert((blob, 0)).1 += 1;
     }
 
-    pub(in crate::state) fn forget_blob(&mut self, blob: Blob) {
+    pub(crate) fn forget_blob(&mut self, blob: Blob) {
         self.blob_bytes -= blob.weight();
         self.unname_blob(blob);
     }
 
-    pub(in crate::state) fn unname_blob(&mut self, blob: Blob) {
+    pub(crate) fn unname_blob(&mut self, blob: Blob) {
         if let Some((blob, names @ 2..)) = self.blobs.remove(&blob.id) {
             self.blobs.insert(blob.id, (blob, names - 1));
         }

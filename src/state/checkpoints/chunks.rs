@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use super::checkpoint::Content;
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection, Stored, Writer},
     model::{
         Agent, AgentSpec, Blob, Checkpoint, MAX_CHUNKS, MAX_STATE_DIR_BYTES, ReplicaId, Revision,
         save::MAX_SAVE_ARCHIVE_BYTES,
     },
-    state::{Decision, State},
 };
 
 /// The version under which the chunks of an unfinished save are retained. No checkpoint has it.
@@ -115,7 +115,7 @@ impl State {
     }
 
     /// Rejects a spec that would unpack, as a state directory, a checkpoint that the agent has saved through its local API.
-    pub(in crate::state) fn check_state_dir(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_state_dir(&self, known: &Agent, spec: &AgentSpec) -> Result<(), Rejection> {
         if !spec.has_state_dir() || known.spec.has_state_dir() {
             return Ok(());
         }
@@ -162,7 +162,7 @@ impl State {
     }
 
     /// The blobs that a replica holds, each as often as it counts against the quota.
-    pub(in crate::state) fn blobs_of(&self, replica: ReplicaId) -> Vec<Blob> {
+    pub(crate) fn blobs_of(&self, replica: ReplicaId) -> Vec<Blob> {
         let whole = self.unchunked(replica, self.checkpoints(replica));
         whole.chain(self.chunks_of(replica)).collect()
     }

@@ -7,9 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::saves::{Chain, Delta};
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection, Stored},
     model::{Blob, ReplicaId, Revision, Timestamp, save::Segment},
-    state::{Decision, State},
 };
 
 /// A delta normally stays this long, so that a client can still download a save that it has just listed.

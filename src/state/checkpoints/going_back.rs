@@ -12,9 +12,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Decision, State,
     command::{Outcome, Writer},
     model::{AgentId, ContainerId, ReplicaId, Revision, Timestamp, save::WentBack},
-    state::{Decision, State},
 };
 
 /// How long a replica that went back is listed as a problem.
@@ -22,7 +22,7 @@ const RECENT: Duration = Duration::from_secs(3600);
 
 /// The use of one replica's state directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct DirectoryUse {
+pub(crate) struct DirectoryUse {
     /// The container whose directory may be newer than the latest save.
     open_in: Option<ContainerId>,
     /// The runner's number for the last restore.
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// Records that a replica's program has written a kept file. No directory is recorded before cluster version 4.
-    pub(in crate::state) fn note_written(&mut self, replica: ReplicaId) {
+    pub(crate) fn note_written(&mut self, replica: ReplicaId) {
         if let Some(used) = self
             .directories
             .get(&replica)

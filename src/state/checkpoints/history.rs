@@ -14,8 +14,8 @@ use std::{
 };
 
 use crate::{
+    State,
     model::{AgentSpec, Checkpoint, CheckpointPolicy, ReplicaId, Revision, Timestamp, save::Segment},
-    state::State,
 };
 
 const MINUTE: u64 = 60_000;
@@ -54,7 +54,7 @@ const TRIM_TO: u64 = 65;
 
 impl State {
     /// Completes a spec that omits `checkpoint.keep`. Before version 4, the result is what older managers decode.
-    pub(in crate::state) fn with_retention(
+    pub(crate) fn with_retention(
         &self,
         current: Option<&Arc<AgentSpec>>,
         mut spec: Arc<AgentSpec>,
@@ -211,7 +211,7 @@ impl State {
 
     /// The bytes of history that can make room for an object called `name`: those in its namespace if that has a quota of blobs, and
     /// otherwise those outside all such namespaces. It reads all their saves, so call it only before rejecting a write.
-    pub(in crate::state) fn spare_history(&self, name: &str) -> u64 {
+    pub(crate) fn spare_history(&self, name: &str) -> u64 {
         let (own, all) = (self.own_blob_quota(name), self.saves.keys());
         all.filter(|replica| self.own_blob_quota(self.agent_name(**replica)) == own)
             .map(|replica| self.history_bytes(*replica))
@@ -268,7 +268,7 @@ impl State {
     }
 
     /// Gives up history until no quota is short, or none is left.
-    pub(in crate::state) fn trim_history(&mut self, quota: u64) {
+    pub(crate) fn trim_history(&mut self, quota: u64) {
         let short = BTreeSet::from_iter(self.short_of_room(quota));
         self.give_up_history(&|state, replica| {
             short.contains(&replica) && state.exceeds(replica, quota, TRIM_TO)

@@ -4,17 +4,13 @@
 //! need the blob are deleted.
 
 use crate::{
+    Decision, State,
     command::Outcome,
     model::{BlobId, BlobOwner, EventType, Subject},
-    state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn record_losses(
-        &mut self,
-        lost: &[(BlobId, BlobOwner)],
-        cleared: &[BlobId],
-    ) -> Decision {
+    pub(crate) fn record_losses(&mut self, lost: &[(BlobId, BlobOwner)], cleared: &[BlobId]) -> Decision {
         for id in cleared {
             self.lost_blobs.remove(id);
         }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::{
+    State, UNSCHEDULABLE_AFTER,
     model::{Container, ContainerId, ContainerState, ReplicaId},
-    state::{State, UNSCHEDULABLE_AFTER},
 };
 
 /// A replica that has waited this long for a rebooted runner is reported as unschedulable, which ends the wait.
@@ -15,7 +15,7 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(20);
 
 impl State {
     /// Makes the replicas of a container that is being marked as lost wait for its next runner, if that has asked for a session.
-    pub(in crate::state) fn await_reboot(&mut self, container: &Container) {
+    pub(crate) fn await_reboot(&mut self, container: &Container) {
         if container.starts.rival.is_none() {
             return;
         }
@@ -33,7 +33,7 @@ impl State {
     }
 
     /// The container from which a reboot has removed a replica, until the replica is placed again.
-    pub(in crate::state) fn rebooted_container(&self, replica: ReplicaId) -> Option<ContainerId> {
+    pub(crate) fn rebooted_container(&self, replica: ReplicaId) -> Option<ContainerId> {
         self.directories
             .get(&replica)
             .filter(|used| used.awaits_reboot || self.pool_container_with_files(replica).is_some())?;

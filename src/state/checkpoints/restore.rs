@@ -7,12 +7,12 @@ use std::{sync::Arc, time::Duration};
 
 use super::checkpoint::no_replica;
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{
         Agent, Checkpoint, Desired, ReplicaId, Timestamp,
         save::{SaveChoice, rfc_3339},
     },
-    state::{Decision, State},
 };
 
 /// A time may be this far ahead of the cluster's clock, because it may come from another one.

@@ -10,17 +10,17 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    State,
     command::Rejection,
     model::{
         Agent, AgentId, AgentSpec, Checkpoint, EventType, Generation, PastSpec, ReplicaId, Revision, Subject,
         text::NOT_RESTORED,
     },
-    state::State,
 };
 
 /// The end of a generation whose successor runs a different process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct RestorePoint {
+pub(crate) struct RestorePoint {
     generation: Generation,
     revision: Revision,
     worked: bool,
@@ -33,7 +33,7 @@ impl State {
 
     /// Records that `next` replaces an agent's spec. Up to three points remain: this one, the last one that worked, and the one that
     /// `next` returns to, because damaged data is often noticed only after the code has been rolled back.
-    pub(in crate::state) fn add_restore_point(&mut self, agent: &Agent, next: &AgentSpec, worked: bool) {
+    pub(crate) fn add_restore_point(&mut self, agent: &Agent, next: &AgentSpec, worked: bool) {
         let mut points = self.points_of(agent.id).to_vec();
         let is_returned_to = |point: &RestorePoint| {
             agent
@@ -91,7 +91,7 @@ impl State {
     }
 
     /// The checkpoints that take an agent's data back to `past`. Replicas that have not left that generation need none.
-    pub(in crate::state) fn plan_restore(
+    pub(crate) fn plan_restore(
         &self,
         agent: &Agent,
         past: &PastSpec,
@@ -140,7 +140,7 @@ impl State {
     }
 
     /// Replaces the pending restores of an agent.
-    pub(in crate::state) fn set_restores(&mut self, agent: AgentId, plan: Vec<(ReplicaId, Revision)>) {
+    pub(crate) fn set_restores(&mut self, agent: AgentId, plan: Vec<(ReplicaId, Revision)>) {
         let of = |ordinal| ReplicaId { agent, ordinal };
         let earlier: Vec<_> = self
             .restores
@@ -154,7 +154,7 @@ impl State {
     }
 
     /// Whether a replica has to be placed by a later entry. A checkpoint's version is its entry's revision, and is unique in its agent.
-    pub(in crate::state) fn must_defer_restore(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn must_defer_restore(&self, replica: ReplicaId) -> bool {
         let is_taken = |all: &[Checkpoint]| all.last().is_some_and(|one| one.version == self.revision);
         self.restores.contains_key(&replica)
             && self.checkpoints_of(replica.agent).any(|(_, all)| is_taken(all))

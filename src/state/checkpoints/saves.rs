@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::history::is_same_minute;
 use crate::{
+    Decision, Index, State,
     command::{NewSave, Outcome, Rejection, SaveCommand, Stored},
     model::{AgentId, Blob, Checkpoint, MAX_STATE_DIR_BYTES, ReplicaId, Revision, Timestamp, save::Segment},
-    state::{Decision, Index, State},
 };
 
 /// A running process adds at most one save to the history in this time. Its other saves replace the latest one.
@@ -26,7 +26,7 @@ const MAX_DELTAS: usize = 8192;
 
 /// The incremental saves of one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct Saves {
+pub(crate) struct Saves {
     /// By the version of their checkpoints.
     pub(super) chains: BTreeMap<Revision, Arc<Chain>>,
     /// The new segments of an unfinished fold.
@@ -321,7 +321,7 @@ impl State {
     }
 
     /// The segments that a replica holds. Each counts once against the quota.
-    pub(in crate::state) fn segments_of(&self, replica: ReplicaId) -> BTreeSet<Segment> {
+    pub(crate) fn segments_of(&self, replica: ReplicaId) -> BTreeSet<Segment> {
         self.held_segments(replica).collect()
     }
 
@@ -363,7 +363,7 @@ impl State {
     }
 
     /// Whether exactly the incremental checkpoints have chains.
-    pub(in crate::state) fn saves_are_sound(&self) -> bool {
+    pub(crate) fn saves_are_sound(&self) -> bool {
         let chains = self
             .saves
             .iter()
@@ -378,7 +378,7 @@ impl State {
 }
 
 impl Index {
-    pub(in crate::state) fn note_segment(&mut self, segment: Segment) {
+    pub(crate) fn note_segment(&mut self, segment: Segment) {
         self.blob_bytes += segment.weight();
         self.name_blob(segment.blob);
     }

@@ -6,16 +6,17 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    Index, State,
+    cluster::quota::bounded,
     model::{
         AgentId, Container, ContainerId, DirectoryStatus, EventType, FilesPolicy, Placement, ReplicaId,
         Revision, Subject, Timestamp, text::NOT_SAVED,
     },
-    state::{Index, State, cluster::quota::bounded},
 };
 
 impl State {
     /// Handles the last report of a placement, whose reason may say that its state directory was not saved.
-    pub(in crate::state) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
+    pub(crate) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
         let has_directory = self.spec_of(placement).is_some_and(|spec| spec.has_saves())
             || self.carried_files(placement).is_some();
         let Some((_, why)) = reason
@@ -38,7 +39,7 @@ impl State {
     }
 
     /// Records that a replica becomes active in a container. Anywhere but with its unsaved directory, it loses those writes.
-    pub(in crate::state) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
+    pub(crate) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
         self.restore_checkpoint(replica);
         self.set_awaits_reboot(replica, false);
         self.note_release(replica.agent, container);
@@ -67,7 +68,7 @@ impl State {
     }
 
     /// Forgets the unsaved directories of an agent that is deleted.
-    pub(in crate::state) fn drop_unsaved(&mut self, agent: AgentId) {
+    pub(crate) fn drop_unsaved(&mut self, agent: AgentId) {
         let of = |ordinal| ReplicaId { agent, ordinal };
         let replicas: Vec<_> = self
             .unsaved
@@ -87,7 +88,7 @@ impl State {
     }
 
     /// Whether an operator has forced a container's drain. Pools force their drains unasked, so those discard nothing.
-    pub(in crate::state) fn discards_unsaved(&self, container: &Container, now: Timestamp) -> bool {
+    pub(crate) fn discards_unsaved(&self, container: &Container, now: Timestamp) -> bool {
         self.is_forced(container, now) && container.drain.as_ref().is_some_and(|drain| drain.discards)
     }
 
@@ -132,7 +133,7 @@ impl State {
     }
 
     /// Whether a container is known to have files that exist nowhere else, and that no operator has given up.
-    pub(in crate::state) fn has_only_copy(&self, container: &Container) -> bool {
+    pub(crate) fn has_only_copy(&self, container: &Container) -> bool {
         let id = container.id;
         self.is_v3()
             && !self.discards_unsaved(container, self.now)
@@ -211,7 +212,7 @@ impl State {
 }
 
 impl Index {
-    pub(in crate::state) fn note_saves(&mut self, placement: &Placement) {
+    pub(crate) fn note_saves(&mut self, placement: &Placement) {
         if placement.save_failure().is_some() {
             self.failing_saves.insert(placement.id);
         } else {
@@ -219,7 +220,7 @@ impl Index {
         }
     }
 
-    pub(in crate::state) fn forget_saves(&mut self, placement: &Placement) {
+    pub(crate) fn forget_saves(&mut self, placement: &Placement) {
         if self.failing_saves.contains(&placement.id) {
             self.failing_saves.remove(&placement.id);
         }

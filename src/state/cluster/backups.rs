@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{BackupCommand, Outcome},
     model::{BackupDestination, BackupKind, BackupPlan, BackupRecords, BackupReport, Container},
-    state::{Decision, State},
 };
 
 impl State {
@@ -59,7 +59,7 @@ impl State {
 
     /// Brings the next backup forward for a runner that could not join a restored cluster without a new token. The containers of
     /// engines do not count: managers install runners in them.
-    pub(in crate::state) fn note_worker_for_backups(&mut self, container: &Container) {
+    pub(crate) fn note_worker_for_backups(&mut self, container: &Container) {
         if container.engine_container.is_none() && !self.backups.destinations.is_empty() {
             Arc::make_mut(&mut self.backups).joined = self.revision;
         }

@@ -3,13 +3,13 @@
 
 use super::quota::{MAX_TOKENS, room};
 use crate::{
+    Decision, State,
     command::{ClusterCommand, Outcome, Rejection},
     model::{JoinRole, JoinTokenId, ManagerId, ManagerPin, ObjectKind},
-    state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn decide_cluster(&mut self, command: &ClusterCommand) -> Decision {
+    pub(crate) fn decide_cluster(&mut self, command: &ClusterCommand) -> Decision {
         match command {
             ClusterCommand::Bootstrap {
                 cluster_id,

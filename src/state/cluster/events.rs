@@ -14,19 +14,17 @@ use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
+    State,
+    agents::replica::ReplicaStatus,
     command::{ClusterCommand, Command, ContainerCommand},
+    migrations::events::{of_drain, of_migration, of_pool},
     model::{
         Agent, AgentState, Breaker, Container, ContainerState, Engine, EngineState, Event, EventId,
         EventType, HealthStatus, Name, ObservedState, Revision, RolloutState, Subject, Timestamp,
         text::{sanitize, without_output},
     },
-    state::{
-        State,
-        agents::replica::ReplicaStatus,
-        migrations::events::{of_drain, of_migration, of_pool},
-        reasons::Reasons,
-        store::touched::{AgentChange, Changed},
-    },
+    reasons::Reasons,
+    store::touched::{AgentChange, Changed},
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -37,7 +35,7 @@ const MAX_REASON: usize = 200;
 
 /// The events that are kept, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct Events {
+pub(crate) struct Events {
     #[serde(deserialize_with = "read")]
     kept: Vector<Arc<Event>>,
     /// The newest one that was let go; the default if none was.
@@ -45,7 +43,7 @@ pub(in crate::state) struct Events {
 }
 
 /// By way of a `Vec`, which unlike a `Vector` is read without asking for all the room that the bytes claim to need.
-pub(in crate::state) fn read<'de, D, T>(from: D) -> Result<Vector<T>, D::Error>
+pub(crate) fn read<'de, D, T>(from: D) -> Result<Vector<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de> + Clone,
@@ -54,7 +52,7 @@ where
 }
 
 impl Events {
-    pub(in crate::state) fn imported(events: Vec<Event>, floor: EventId) -> Self {
+    pub(crate) fn imported(events: Vec<Event>, floor: EventId) -> Self {
         let kept = events.into_iter().map(Arc::new).collect();
         Self { kept, floor }
     }
@@ -71,7 +69,7 @@ impl Events {
     }
 
     /// Whether they are in order and within their bounds.
-    pub(in crate::state) fn are_sound(&self, revision: Revision) -> bool {
+    pub(crate) fn are_sound(&self, revision: Revision) -> bool {
         let ids: Vec<_> = self.kept.iter().map(|event| event.id).collect();
         let ascend = ids.windows(2).all(|two| two[0] < two[1]);
         let first = ids.first().is_none_or(|first| *first > self.floor);
@@ -83,11 +81,11 @@ impl Events {
 }
 
 /// What happened to one object, and why.
-pub(in crate::state) type TypeAndReason = (EventType, String);
+pub(crate) type TypeAndReason = (EventType, String);
 
 impl State {
     /// Tells what a command has changed.
-    pub(in crate::state) fn tell(&mut self, before: &Self, changed: &Changed, command: &Command) {
+    pub(crate) fn tell(&mut self, before: &Self, changed: &Changed, command: &Command) {
         let reasons = self.reasons();
         let mut told: Vec<(Subject, Option<Name>, TypeAndReason)> = Vec::new();
         if let Some(what) = of_breaker(&before.breaker, &self.breaker, command, reasons) {
@@ -146,12 +144,7 @@ impl State {
     }
 
     /// Tells the next event of this entry, also on its topic.
-    pub(in crate::state) fn tell_of(
-        &mut self,
-        subject: Subject,
-        name: Option<Name>,
-        (what, reason): TypeAndReason,
-    ) {
+    pub(crate) fn tell_of(&mut self, subject: Subject, name: Option<Name>, (what, reason): TypeAndReason) {
         let (revision, last) = (self.revision, self.events.kept.back());
         // There are far fewer objects than places.
         let place = last
@@ -186,7 +179,7 @@ impl State {
     }
 
     /// Like [`Self::events`], for a sorted selection of the retained events.
-    pub(in crate::state) fn events_after(
+    pub(crate) fn events_after(
         &self,
         events: &Vector<Arc<Event>>,
         after: Option<EventId>,

@@ -1,11 +1,12 @@
 //! How full the limits on stored data are. Health, metrics and the dashboard all warn from this list.
 
 use crate::{
+    MAX_HUB_BYTES, MAX_KEY_MEMORY, State,
+    bundles::MAX_BUNDLES,
     model::{
         MAX_BLOB_BYTES, MAX_STATE_DIR_BYTES, Name, Namespace, NamespaceName, hub::MailboxId,
         save::MAX_SAVE_BYTES,
     },
-    state::{MAX_HUB_BYTES, MAX_KEY_MEMORY, State, bundles::MAX_BUNDLES},
 };
 
 /// The used fraction of a limit at which warnings begin. The alert rules have the same number.

@@ -3,12 +3,12 @@
 #[cfg(doc)]
 use crate::model::{AgentSpec, Container};
 use crate::{
+    State,
     command::Rejection,
     model::{
         Config, MAX_REPLICAS, ObjectKind, Secret,
         text::{byte_size, sanitize},
     },
-    state::State,
 };
 
 /// Agents in all, and replicas in all.
@@ -35,15 +35,15 @@ pub const MAX_SPEC_TOTAL_BYTES: u64 = 1 << 30;
 pub const MAX_CONTAINER_TOTAL_BYTES: u64 = 1 << 30;
 
 /// The most inboxes.
-pub(in crate::state) const MAX_INBOXES: usize = 10_000;
+pub(crate) const MAX_INBOXES: usize = 10_000;
 /// Above this many subscriptions in the cluster, no call adds one. Those of specs are bounded by the size of specs.
-pub(in crate::state) const MAX_SUBSCRIPTIONS_IN_ALL: usize = 100_000;
+pub(crate) const MAX_SUBSCRIPTIONS_IN_ALL: usize = 100_000;
 /// The most agents with `container` settings. Each needs a pool, and a second one during an update.
-pub(in crate::state) const MAX_SERVICES: usize = 200;
+pub(crate) const MAX_SERVICES: usize = 200;
 
 /// A limit of the whole cluster, of which a namespace may take only a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::state) enum Shared {
+pub(crate) enum Shared {
     Agents,
     Replicas,
     SpecBytes,
@@ -58,17 +58,17 @@ pub(in crate::state) enum Shared {
 }
 
 /// The bytes that a config counts towards limits.
-pub(in crate::state) fn config_size(config: &Config) -> u64 {
+pub(crate) fn config_size(config: &Config) -> u64 {
     (config.name.len() + config.content_type.len() + config.value.len()) as u64
 }
 
 /// The bytes that a secret counts towards its namespace's quota.
-pub(in crate::state) fn secret_size(secret: &Secret) -> u64 {
+pub(crate) fn secret_size(secret: &Secret) -> u64 {
     (secret.name.len() + secret.sealed.bytes.len()) as u64
 }
 
 /// Refuses one more when there are `limit` already.
-pub(in crate::state) fn room(count: usize, limit: usize, kind: ObjectKind) -> Result<(), Rejection> {
+pub(crate) fn room(count: usize, limit: usize, kind: ObjectKind) -> Result<(), Rejection> {
     if count < limit {
         return Ok(());
     }
@@ -82,19 +82,19 @@ pub(in crate::state) fn room(count: usize, limit: usize, kind: ObjectKind) -> Re
 const MAX_TEXT: usize = 512;
 
 /// A text that others chose, shortened so that it can't fill the state, and without what a terminal would act on.
-pub(in crate::state) fn bounded(text: &str) -> String {
+pub(crate) fn bounded(text: &str) -> String {
     sanitize(text, MAX_TEXT)
 }
 
 /// The id that a runner says its container has on its engine, if it can be one: it is shown, and others are found by it.
-pub(in crate::state) fn engine_id(told: Option<&String>) -> Option<&str> {
+pub(crate) fn engine_id(told: Option<&String>) -> Option<&str> {
     let part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     told.map(String::as_str)
         .filter(|id| (1..=128).contains(&id.len()) && id.bytes().all(part))
 }
 
 /// Formats a usage and the limit that it exceeds, so that rounding does not make them look equal.
-pub(in crate::state) fn sizes_with_units(total: u64, limit: u64) -> (String, String) {
+pub(crate) fn sizes_with_units(total: u64, limit: u64) -> (String, String) {
     let (used, allowed) = (byte_size(total), byte_size(limit));
     if total > limit && used == allowed {
         return (format!("more than {used}"), allowed);
@@ -104,7 +104,7 @@ pub(in crate::state) fn sizes_with_units(total: u64, limit: u64) -> (String, Str
 
 impl State {
     /// Like [`sizes_with_units`]. Rejections are stored with idempotency keys, so older cluster versions keep their wording.
-    pub(in crate::state) fn quota_sizes(&self, total: u64, limit: u64) -> (String, String) {
+    pub(crate) fn quota_sizes(&self, total: u64, limit: u64) -> (String, String) {
         match self.is_v3() {
             true => sizes_with_units(total, limit),
             false => (format!("{total} bytes"), limit.to_string()),
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Refuses one more container when there are as many as there may be, or their records hold as much.
-    pub(in crate::state) fn room_for_container(&self) -> Result<(), Rejection> {
+    pub(crate) fn room_for_container(&self) -> Result<(), Rejection> {
         room(self.containers.len(), MAX_CONTAINERS, ObjectKind::Container)?;
         let total = self.index.container_bytes;
         if total < MAX_CONTAINER_TOTAL_BYTES {
@@ -135,7 +135,7 @@ impl State {
     }
 
     /// Refuses a number of replicas for an agent that has `old` now.
-    pub(in crate::state) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
+    pub(crate) fn room_for_replicas(&self, old: usize, new: u32) -> Result<(), Rejection> {
         let total = self.index.replicas - old + new as usize;
         Err(Rejection::Quota(if !(1..=MAX_REPLICAS).contains(&new) {
             format!("an agent must have 1 to {MAX_REPLICAS} replicas, not {new}")
@@ -149,7 +149,7 @@ impl State {
     }
 
     /// Refuses specs that would be over the bound together, after one changes from `old` to `new` bytes.
-    pub(in crate::state) fn room_for_spec(&self, old: u64, new: u64) -> Result<(), Rejection> {
+    pub(crate) fn room_for_spec(&self, old: u64, new: u64) -> Result<(), Rejection> {
         let total = self.index.spec_bytes - old + new;
         if total <= MAX_SPEC_TOTAL_BYTES {
             return Ok(());
@@ -162,7 +162,7 @@ impl State {
     }
 
     /// The bytes of all configs after one changes from `old` to `new` bytes.
-    pub(in crate::state) fn config_bytes_after(&self, old: u64, new: u64) -> Result<u64, Rejection> {
+    pub(crate) fn config_bytes_after(&self, old: u64, new: u64) -> Result<u64, Rejection> {
         let total = self.config_bytes - old + new;
         if total <= MAX_CONFIG_TOTAL_BYTES {
             return Ok(total);

@@ -7,12 +7,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
+    State,
     command::{AgentCommand, Command},
     model::{
         AgentState, ContainerId, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision, Timestamp,
         session::PlacementReport,
     },
-    state::State,
 };
 
 /// The time of revision zero: 1 January 2020.
@@ -200,7 +200,7 @@ impl State {
     }
 
     /// Applies the reports of [`Self::abandoned_placements`], and ignores all others.
-    pub(in crate::state) fn renew_abandoned(&mut self, container: ContainerId, reports: &[PlacementReport]) {
+    pub(crate) fn renew_abandoned(&mut self, container: ContainerId, reports: &[PlacementReport]) {
         for report in reports.iter().filter(|one| one.state == AgentState::Pending) {
             if let Some(known) = self.placements.get(&report.placement).cloned()
                 && known.container == container
@@ -226,11 +226,11 @@ fn unconfirmed(known: &Placement) -> Placement {
 mod tests {
     use super::*;
     use crate::{
+        fixture::StateFixture,
         model::{
             Desired, EventId,
             hub::{Address, Delivery, FIRST_IN_NATS, FIRST_TRANSIENT, Message, OutgoingMessage},
         },
-        state::fixture::StateFixture,
     };
 
     #[test]

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection},
     model::{ClusterSettings, Name, Revision, Sealed, Secret, SettingChange},
-    state::{Decision, State},
 };
 
 impl State {
@@ -44,11 +44,7 @@ impl State {
     }
 
     /// Stores a system secret. It is rejected, without any change, if its key was dropped after it was sealed.
-    pub(in crate::state) fn put_system_secret(
-        &mut self,
-        name: &Name,
-        sealed: &Sealed,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn put_system_secret(&mut self, name: &Name, sealed: &Sealed) -> Result<(), Rejection> {
         let secret = Secret {
             sealed: self.readable(sealed)?,
             name: name.clone(),
@@ -60,7 +56,7 @@ impl State {
         Ok(())
     }
 
-    pub(in crate::state) fn remove_system_secret(&mut self, name: &Name) {
+    pub(crate) fn remove_system_secret(&mut self, name: &Name) {
         self.system_secrets.remove(name);
     }
 

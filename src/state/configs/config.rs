@@ -3,16 +3,14 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
+    Decision, State,
+    cluster::quota::{Shared, config_size},
     command::{ConfigCommand, Outcome, Precondition, Rejection},
     model::{Config, Name, ObjectKind},
-    state::{
-        Decision, State,
-        cluster::quota::{Shared, config_size},
-    },
 };
 
 impl State {
-    pub(in crate::state) fn decide_config(&mut self, command: &ConfigCommand) -> Decision {
+    pub(crate) fn decide_config(&mut self, command: &ConfigCommand) -> Decision {
         match command {
             ConfigCommand::Put {
                 name,
@@ -74,7 +72,7 @@ impl State {
             .map(|(_, config)| config)
     }
 
-    pub(in crate::state) fn config_bytes_counted(&self) -> u64 {
+    pub(crate) fn config_bytes_counted(&self) -> u64 {
         self.configs.values().map(|c| config_size(c)).sum()
     }
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::{
+    State,
     command::{Command, ConfigCommand, Outcome},
     model::{Agent, AgentId, AgentKind, AgentState, ChangePolicy, InputKey, Revision},
-    state::State,
 };
 
 impl State {
@@ -31,7 +31,7 @@ impl State {
     }
 
     /// Tells the readers of a config that was put. Most configs have none, and cost one look-up.
-    pub(in crate::state) fn config_changed(&mut self, command: &Command) {
+    pub(crate) fn config_changed(&mut self, command: &Command) {
         if let Command::Config(ConfigCommand::Put { name, .. }) = command
             && !self.index.readers.is_empty()
             && let key = InputKey::Config(name.clone())

@@ -3,16 +3,14 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
+    Decision, State,
+    cluster::quota::{MAX_SECRETS, Shared, room, secret_size},
     command::{Outcome, Precondition, Rejection, SecretCommand},
     model::{InputKey, Name, ObjectKind, Sealed, Secret},
-    state::{
-        Decision, State,
-        cluster::quota::{MAX_SECRETS, Shared, room, secret_size},
-    },
 };
 
 impl State {
-    pub(in crate::state) fn decide_secret(&mut self, command: &SecretCommand) -> Decision {
+    pub(crate) fn decide_secret(&mut self, command: &SecretCommand) -> Decision {
         match command {
             SecretCommand::Put {
                 name,
@@ -98,7 +96,7 @@ impl State {
     }
 
     /// Refuses what was sealed with a key that was dropped while the command was on its way.
-    pub(in crate::state) fn readable(&self, sealed: &Sealed) -> Result<Sealed, Rejection> {
+    pub(crate) fn readable(&self, sealed: &Sealed) -> Result<Sealed, Rejection> {
         let kept = self.authority.cas.iter().any(|ca| ca.fingerprint == sealed.key);
         let replaced = || Rejection::Busy("the cluster's keys were just rotated: try again".into());
         kept.then(|| sealed.clone()).ok_or_else(replaced)
@@ -126,7 +124,7 @@ impl State {
     }
 
     /// Whether a secret needs the keys that are kept with this CA.
-    pub(in crate::state) fn seals_secrets(&self, ca: [u8; 32]) -> bool {
+    pub(crate) fn seals_secrets(&self, ca: [u8; 32]) -> bool {
         let mut all = self.secrets.values().chain(self.system_secrets());
         !planted!(SealingKeyDropped) && all.any(|secret| secret.sealed.key == ca)
     }

@@ -4,20 +4,18 @@ use std::{ops::Bound, sync::Arc};
 
 use super::incarnations::{Admission, SessionRequest};
 use crate::{
+    Decision, Placed, State,
+    cluster::quota::{bounded, engine_id},
     command::{ContainerCommand, Outcome, Precondition, Rejection},
+    engines::{adopt, locate},
     model::{
         Capabilities, CapacityBounds, Container, ContainerId, ContainerLabels, ContainerState, HealthStatus,
         IncarnationRecord, Labels, Name, Networks, ObjectKind, Resources,
     },
-    state::{
-        Decision, Placed, State,
-        cluster::quota::{bounded, engine_id},
-        engines::{adopt, locate},
-    },
 };
 
 impl State {
-    pub(in crate::state) fn decide_container(&mut self, command: &ContainerCommand) -> Decision {
+    pub(crate) fn decide_container(&mut self, command: &ContainerCommand) -> Decision {
         match command {
             ContainerCommand::Enroll {
                 id,
@@ -188,7 +186,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(in crate::state) fn blank_container(
+    pub(crate) fn blank_container(
         &self,
         id: ContainerId,
         name: Name,
@@ -237,7 +235,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn known_container(&self, id: ContainerId) -> Result<Arc<Container>, Rejection> {
+    pub(crate) fn known_container(&self, id: ContainerId) -> Result<Arc<Container>, Rejection> {
         self.containers
             .get(&id)
             .cloned()
@@ -247,7 +245,7 @@ impl State {
             })
     }
 
-    pub(in crate::state) fn insert_container(&mut self, mut container: Container) -> Arc<Container> {
+    pub(crate) fn insert_container(&mut self, mut container: Container) -> Arc<Container> {
         container.version = self.revision;
         let before = self.containers.get(&container.id);
         if before.is_none_or(|before| before.state != container.state) {
@@ -259,11 +257,7 @@ impl State {
         container
     }
 
-    pub(in crate::state) fn replace_container(
-        &mut self,
-        old: &Arc<Container>,
-        new: Container,
-    ) -> Arc<Container> {
+    pub(crate) fn replace_container(&mut self, old: &Arc<Container>, new: Container) -> Arc<Container> {
         if new.fenced && !old.fenced && self.has_only_copy(old) {
             self.keep_pool_container(old);
         }
@@ -276,7 +270,7 @@ impl State {
         self.insert_container(new)
     }
 
-    pub(in crate::state) fn drop_container(&mut self, old: &Arc<Container>) {
+    pub(crate) fn drop_container(&mut self, old: &Arc<Container>) {
         self.index.forget_container(old);
         // Without its record the token would be good for any name.
         if let Some(token) = old.invited {
@@ -318,7 +312,7 @@ impl State {
 
 /// The record without a runner, in a state that waits for another one: nothing that the last one said, and
 /// nothing of the token that it had joined with, is true of that.
-pub(in crate::state) fn vacant(known: &Container, state: ContainerState, reason: &str) -> Container {
+pub(crate) fn vacant(known: &Container, state: ContainerState, reason: &str) -> Container {
     Container {
         state,
         reason: reason.to_owned(),

@@ -4,14 +4,15 @@
 //! is ready and stays so through sessions, losses and whoever takes its record over.
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{Outcome, Precondition},
     model::ContainerId,
-    state::{Decision, State, cluster::quota::bounded},
 };
 
 impl State {
     /// Cordons a container, with another reason perhaps, or takes the cordon away.
-    pub(in crate::state) fn cordon(
+    pub(crate) fn cordon(
         &mut self,
         id: ContainerId,
         why: Option<&str>,

@@ -1,14 +1,15 @@
 //! Runners that a manager sent away for what they did.
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{Outcome, Rejection},
     model::{Container, ContainerId},
-    state::{Decision, State, cluster::quota::bounded},
 };
 
 impl State {
     /// Notes it in the container's record, until its runner starts anew.
-    pub(in crate::state) fn cut_off(&mut self, id: ContainerId, boot: u64, reason: &str) -> Decision {
+    pub(crate) fn cut_off(&mut self, id: ContainerId, boot: u64, reason: &str) -> Decision {
         let known = self.known_container(id)?;
         if known.boot == 0 || known.boot != boot {
             return Err(Rejection::Busy(format!(

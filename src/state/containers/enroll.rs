@@ -3,7 +3,7 @@
 //! Which one: the record that its token is for, if it is for one alone; else the one that an operator registered
 //! under its name; else the one that its engine reported, or the one of its name, if that one is proven dead or was
 //! never alive; else a new one. In which container of an engine it is managers have looked up there: see
-//! [`locate`](crate::state::engines::locate).
+//! [`locate`](crate::engines::locate).
 //!
 //! A name belongs to the key that had it first, and what operators have said of a container to that container. A token
 //! is no proof of either, unless it was made for names ([`crate::model::JoinBounds`]): whoever else asks for one that
@@ -13,19 +13,17 @@ use std::sync::Arc;
 
 use super::{container::vacant, naming::DIGITS};
 use crate::{
+    Decision, State,
+    cluster::quota::MAX_JOINED,
     command::{Outcome, Rejection},
+    engines::{adopt, observe::is_promised},
     model::{
         Container, ContainerId, ContainerState, IncarnationRecord, JoinRole, JoinTokenId, Name, ObjectKind,
-    },
-    state::{
-        Decision, State,
-        cluster::quota::MAX_JOINED,
-        engines::{adopt, observe::is_promised},
     },
 };
 
 impl State {
-    pub(in crate::state) fn enroll(
+    pub(crate) fn enroll(
         &mut self,
         fresh: ContainerId,
         token: JoinTokenId,

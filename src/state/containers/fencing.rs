@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{ContainerCommand, Outcome, Rejection},
+    engines::adopt,
     model::{Container, ContainerState, DisconnectPolicy},
-    state::{Decision, State, cluster::quota::bounded, engines::adopt},
 };
 
 impl State {
@@ -54,7 +56,7 @@ impl State {
     }
 
     /// Moves a container to a state; placements end as the state demands.
-    pub(in crate::state) fn set_container(
+    pub(crate) fn set_container(
         &mut self,
         known: &Arc<Container>,
         state: ContainerState,
@@ -93,7 +95,7 @@ impl State {
     }
 
     /// Fences a container that is known to be dead, and ignores its runner's late heartbeats. A mere candidate is deleted.
-    pub(in crate::state) fn bury(&mut self, known: &Arc<Container>, end: ContainerState, reason: &str) {
+    pub(crate) fn bury(&mut self, known: &Arc<Container>, end: ContainerState, reason: &str) {
         match known.state {
             ContainerState::Candidate => return self.drop_container(known),
             // After an orderly shutdown, it does not matter how the process ended.

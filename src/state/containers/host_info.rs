@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{Container, ContainerId, HostInfo},
-    state::{Decision, State},
 };
 
 impl State {
     /// Keeps what a runner found, unless a later look of the same start is known already.
-    pub(in crate::state) fn assess(&mut self, id: ContainerId, boot: u64, found: &HostInfo) -> Decision {
+    pub(crate) fn assess(&mut self, id: ContainerId, boot: u64, found: &HostInfo) -> Decision {
         let known = self.known_container(id)?;
         if known.boot == 0 || known.boot != boot {
             return Err(Rejection::Busy(format!(

@@ -15,13 +15,14 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{Outcome, Rejection},
     model::{Container, ContainerId, IncarnationClaim, ManagerId, PendingIncarnation, Revision},
-    state::{Decision, State, cluster::quota::bounded},
 };
 
 /// A runner process's request for a session.
-pub(in crate::state) struct SessionRequest<'a> {
+pub(crate) struct SessionRequest<'a> {
     pub boot: u64,
     pub start: &'a IncarnationClaim,
     pub manager: ManagerId,
@@ -31,7 +32,7 @@ pub(in crate::state) struct SessionRequest<'a> {
 
 /// What becomes of it.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::state) enum Admission {
+pub(crate) enum Admission {
     /// Its session is open.
     Opens,
     /// It was open already: this is the same question again.
@@ -149,7 +150,7 @@ impl State {
     }
 
     /// The last start has answered while another one waited for its place.
-    pub(in crate::state) fn expose(&mut self, id: ContainerId, boot: u64, rival: u64) -> Decision {
+    pub(crate) fn expose(&mut self, id: ContainerId, boot: u64, rival: u64) -> Decision {
         let known = self.known_container(id)?;
         if !known.holds(boot) {
             return Err(Rejection::Busy(format!(

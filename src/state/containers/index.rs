@@ -1,18 +1,18 @@
 //! Secondary indexes and counts of containers, derived from their records.
 
 use crate::{
+    Index,
     model::{Container, ContainerId, DrainState},
-    state::Index,
 };
 
 impl Index {
-    pub(in crate::state) fn reserved_memory(&self, container: ContainerId) -> u64 {
+    pub(crate) fn reserved_memory(&self, container: ContainerId) -> u64 {
         self.placed
             .get(&container)
             .map_or(0, |placed| placed.used.memory_bytes)
     }
 
-    pub(in crate::state) fn note_container(&mut self, container: &Container) {
+    pub(crate) fn note_container(&mut self, container: &Container) {
         self.container_names.insert(container.name.clone(), container.id);
         if let Some(theirs) = &container.engine_container {
             self.engine_containers.insert(theirs.clone(), container.id);
@@ -32,7 +32,7 @@ impl Index {
         self.container_bytes += container.bytes();
     }
 
-    pub(in crate::state) fn forget_container(&mut self, container: &Container) {
+    pub(crate) fn forget_container(&mut self, container: &Container) {
         self.container_names.remove(&container.name);
         if let Some(theirs) = &container.engine_container {
             self.engine_containers.remove(theirs);

@@ -1,19 +1,14 @@
 //! What operators say of containers, beside other sources: their labels, and what they host at most.
 
 use crate::{
+    Decision, State,
     command::{ContainerCommand, Outcome, Precondition},
     model::{ContainerId, Labels},
-    state::{Decision, State},
 };
 
 impl State {
     /// Gives a container these labels of operators, in place of all that it had of them.
-    pub(in crate::state) fn label(
-        &mut self,
-        id: ContainerId,
-        labels: &Labels,
-        condition: &Precondition,
-    ) -> Decision {
+    pub(crate) fn label(&mut self, id: ContainerId, labels: &Labels, condition: &Precondition) -> Decision {
         let known = self.known_container(id)?;
         condition.check(Some(known.version))?;
         if known.labels.operator != *labels {
@@ -25,7 +20,7 @@ impl State {
     }
 
     /// Says what a container hosts at most, in place of what operators said before.
-    pub(in crate::state) fn limit(&mut self, command: &ContainerCommand) -> Decision {
+    pub(crate) fn limit(&mut self, command: &ContainerCommand) -> Decision {
         let ContainerCommand::Limit {
             id,
             capacity,

@@ -6,17 +6,17 @@
 //! another engine, and who joined under a name of his own.
 
 use crate::{
+    State,
     model::{Container, ContainerId, EngineId, Name, ObservedContainer},
-    state::State,
 };
 
 /// How much of an engine's id tells two containers of one name apart.
-pub(in crate::state) const DIGITS: usize = 8;
+pub(crate) const DIGITS: usize = 8;
 
 impl State {
     /// Chooses the name of a container that an engine reported; `None` if no name is free, or a pool has reserved it.
     /// `known` is its record, if it has one.
-    pub(in crate::state) fn name_on_engine(
+    pub(crate) fn name_on_engine(
         &mut self,
         engine: EngineId,
         one: &ObservedContainer,
@@ -51,7 +51,7 @@ impl State {
 
     /// A name like this one, which another has or may have: told apart by so many hexadecimal digits of what
     /// `theirs` is, an id or a key. Whoever has that one, too, must not hide the record: then its own id.
-    pub(in crate::state) fn name_aside(
+    pub(crate) fn name_aside(
         &self,
         id: ContainerId,
         name: &Name,
@@ -68,7 +68,7 @@ impl State {
 }
 
 /// Whether a record goes by another name than its runner asked for because `other` had that.
-pub(in crate::state) fn gave_way(known: &Container, other: &Container) -> bool {
+pub(crate) fn gave_way(known: &Container, other: &Container) -> bool {
     distinct(&other.name, &format!("{:x}", known.id.0), DIGITS).as_ref() == Some(&known.name)
 }
 

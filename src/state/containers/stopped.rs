@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
+    Decision, State,
     command::Outcome,
     model::{Container, ContainerId, Timestamp},
-    state::{Decision, State},
 };
 
 impl State {
@@ -36,8 +36,8 @@ mod tests {
     use super::*;
     use crate::{
         command::{ClusterCommand, Command, ContainerCommand, Precondition},
+        fixture::StateFixture,
         model::{READMIT_SETTING, SettingChange},
-        state::fixture::StateFixture,
     };
 
     #[test]

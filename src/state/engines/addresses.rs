@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use crate::{
+    State,
     model::{AgentSpec, EngineState, Pool},
-    state::State,
 };
 
 /// The most fixed addresses of a project. They fit into half of a /24 network.
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// Whether the container for a spec only waits for the agent's old container to be removed.
-    pub(in crate::state) fn has_prepared_container(&self, spec: &AgentSpec) -> bool {
+    pub(crate) fn has_prepared_container(&self, spec: &AgentSpec) -> bool {
         let key = (spec.has_host_port() || spec.keeps_address())
             .then(|| spec.image_key())
             .flatten();

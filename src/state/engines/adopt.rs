@@ -8,17 +8,15 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
+    cluster::quota::{MAX_TOKENS, bounded, room},
     command::{ContainerCommand, Outcome, Rejection},
     model::{Adoption, Container, ContainerState, EngineId, JoinRole, ObjectKind},
-    state::{
-        Decision, State,
-        cluster::quota::{MAX_TOKENS, bounded, room},
-        reasons::Reasons,
-    },
+    reasons::Reasons,
 };
 
 impl State {
-    pub(in crate::state) fn adopt(&mut self, command: &ContainerCommand) -> Decision {
+    pub(crate) fn adopt(&mut self, command: &ContainerCommand) -> Decision {
         let ContainerCommand::Adopt {
             id,
             term,
@@ -91,7 +89,7 @@ impl State {
     }
 
     /// Takes the token of `old` away, unless `kept` still needs it.
-    pub(in crate::state) fn drop_adoption_token(&mut self, old: &Container, kept: Option<&Adoption>) {
+    pub(crate) fn drop_adoption_token(&mut self, old: &Container, kept: Option<&Adoption>) {
         let of = |adoption: Option<&Adoption>| adoption.and_then(|adoption| adoption.token);
         let token = of(old.adoption.as_ref());
         if token != of(kept)
@@ -103,14 +101,14 @@ impl State {
 }
 
 /// A runner has a certificate now.
-pub(in crate::state) fn joined(container: &mut Container) {
+pub(crate) fn joined(container: &mut Container) {
     if let Some(adoption) = &mut container.adoption {
         adoption.token = None;
     }
 }
 
 /// A runner is there. If nobody brought it, it came by itself, whatever was tried before.
-pub(in crate::state) fn connected(container: &mut Container, reasons: Reasons) {
+pub(crate) fn connected(container: &mut Container, reasons: Reasons) {
     joined(container);
     container.adoption = container.adoption.take().filter(|adoption| adoption.adopted);
     // A changed reason is an event, so the wording of version 1 stays once it is stored.

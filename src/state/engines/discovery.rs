@@ -16,14 +16,12 @@ use std::{
 };
 
 use crate::{
+    Decision, Index, State,
+    cluster::quota::{MAX_TOKENS, bounded, room},
     command::{ContainerCommand, DiscoveryCommand, Outcome, Rejection},
     model::{
         Container, ContainerId, ContainerState, DiscoveredRunner, Finding, FindingKind, Name, ObjectKind,
         Scan, ScanCount, ScanId, ScanState,
-    },
-    state::{
-        Decision, Index, State,
-        cluster::quota::{MAX_TOKENS, bounded, room},
     },
 };
 
@@ -42,7 +40,7 @@ const MAX_FINDINGS_THERE: usize = 4;
 const DIGITS: usize = 16;
 
 impl State {
-    pub(in crate::state) fn decide_discovery(&mut self, command: &DiscoveryCommand) -> Decision {
+    pub(crate) fn decide_discovery(&mut self, command: &DiscoveryCommand) -> Decision {
         match command {
             DiscoveryCommand::Scan { id, plan, scheduled } => {
                 let under_way = self
@@ -290,7 +288,7 @@ impl State {
     }
 
     /// Makes the join token of a candidate, in place of the one of an earlier approval.
-    pub(in crate::state) fn approve(&mut self, command: &ContainerCommand) -> Decision {
+    pub(crate) fn approve(&mut self, command: &ContainerCommand) -> Decision {
         let ContainerCommand::Approve {
             id,
             fingerprint,
@@ -366,7 +364,7 @@ fn least<'a>(findings: impl Iterator<Item = (&'a SocketAddr, &'a Arc<Finding>)>)
 }
 
 impl Index {
-    pub(in crate::state) fn note_candidate(&mut self, container: &Container) {
+    pub(crate) fn note_candidate(&mut self, container: &Container) {
         if let Some(key) = &container.fingerprint {
             self.fingerprints.insert(key.clone(), container.id);
         }
@@ -375,7 +373,7 @@ impl Index {
         }
     }
 
-    pub(in crate::state) fn forget_candidate(&mut self, container: &Container) {
+    pub(crate) fn forget_candidate(&mut self, container: &Container) {
         if let Some(key) = &container.fingerprint {
             self.fingerprints.remove(key);
         }

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
+    cluster::quota::{MAX_ENGINES, bounded, room},
     command::{EngineCommand, Outcome, Rejection},
     model::{ContainerId, Engine, EngineId, EngineState, EngineUrl, ManagerId, Name, ObjectKind},
-    state::{
-        Decision, State,
-        cluster::quota::{MAX_ENGINES, bounded, room},
-    },
 };
 
 impl State {
-    pub(in crate::state) fn decide_engine(&mut self, command: &EngineCommand) -> Decision {
+    pub(crate) fn decide_engine(&mut self, command: &EngineCommand) -> Decision {
         match command {
             EngineCommand::Add { id, name, url } => self.add_engine(*id, name, url, None, None),
             EngineCommand::AddSocket {
@@ -54,7 +52,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn remove_engine(&mut self, engine: &Engine) {
+    pub(crate) fn remove_engine(&mut self, engine: &Engine) {
         if engine.runner.is_some() {
             self.release_worker_containers(engine.id);
             self.set_offered_engine(engine.runner, None);

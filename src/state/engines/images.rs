@@ -7,15 +7,13 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, Index, State,
+    cluster::quota::{MAX_POOLS, MAX_SERVICES},
     command::{Outcome, Precondition, Rejection},
     model::{
         Agent, AgentId, AgentSpec, ContainerSpec, IMAGE_DIGEST_LABEL, ImagePolicy, ImageSettings, MAX_IMAGES,
         ONE_WRITER, Pool, PoolId, SERVICE_LABEL, image_pool_name, is_upload_key, repository, service_of_key,
         sha256_of, split_image_key,
-    },
-    state::{
-        Decision, Index, State,
-        cluster::quota::{MAX_POOLS, MAX_SERVICES},
     },
 };
 
@@ -103,7 +101,7 @@ impl State {
     }
 
     /// Checks the image of a new agent, or a changed image.
-    pub(in crate::state) fn check_image(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_image(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let Some(image) = &spec.image_key() else {
             return Ok(());
         };
@@ -316,13 +314,13 @@ impl State {
 }
 
 impl Index {
-    pub(in crate::state) fn note_image(&mut self, agent: &Agent) {
+    pub(crate) fn note_image(&mut self, agent: &Agent) {
         if let Some(image) = agent.spec.image_key() {
             self.image_users.entry(image).or_default().insert(agent.id);
         }
     }
 
-    pub(in crate::state) fn forget_image(&mut self, agent: &Agent) {
+    pub(crate) fn forget_image(&mut self, agent: &Agent) {
         if let Some(image) = &agent.spec.image_key()
             && let Some(users) = self.image_users.get_mut(image)
         {

@@ -1,6 +1,6 @@
 //! Containers that a pool no longer lists, but that an engine may still have.
 
-use crate::{model::Pool, state::State};
+use crate::{State, model::Pool};
 
 /// The most numbers in [`Pool::left_unsaved`]. The oldest is dropped first.
 const MAX_LEFT_UNSAVED: usize = 256;
@@ -34,8 +34,8 @@ mod tests {
 
     use crate::{
         command::{Command, EngineCommand, PoolCommand, PoolStep, Precondition},
+        fixture::StateFixture,
         model::{EngineId, Pool, PoolId, PoolSpec},
-        state::fixture::StateFixture,
     };
 
     #[test]

@@ -8,14 +8,17 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{LocateResult, Outcome, Rejection},
+    containers::naming::gave_way,
     model::{Container, ContainerId, ContainerState, EngineClaim, Labels},
-    state::{Decision, State, cluster::quota::bounded, containers::naming::gave_way, reasons::Reasons},
+    reasons::Reasons,
 };
 
 /// Takes a runner's word for where it is as a claim. Where it is known to be it stays, but for `moved`: another start of it
 /// may run elsewhere, and has to be looked for as well.
-pub(in crate::state) fn claim(open: &mut Container, theirs: Option<&str>, moved: bool, reasons: Reasons) {
+pub(crate) fn claim(open: &mut Container, theirs: Option<&str>, moved: bool, reasons: Reasons) {
     let there = open.engine_container.as_deref() == theirs;
     if !there {
         leave(open);
@@ -56,7 +59,7 @@ fn inherit(open: &mut Container, waiting: &Container) {
 
 impl State {
     /// Takes in what came of looking for a runner in the container that it says.
-    pub(in crate::state) fn locate(
+    pub(crate) fn locate(
         &mut self,
         id: ContainerId,
         boot: u64,
@@ -95,7 +98,7 @@ impl State {
 
     /// Puts a runner into the engine's container that it was found in; into none without one. It takes the place of a
     /// record that waits for its runner, or of a runner that is proven dead, and nothing from one that may live.
-    pub(in crate::state) fn move_in(&mut self, open: &mut Container, theirs: Option<&str>) {
+    pub(crate) fn move_in(&mut self, open: &mut Container, theirs: Option<&str>) {
         if open.engine_container.as_deref() == theirs {
             return;
         }

@@ -11,12 +11,14 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{Outcome, Rejection},
+    containers::container::vacant,
     model::{
         Container, ContainerState, EngineId, EngineRef, ObjectKind, ObservedContainer, ObservedState,
         Revision,
     },
-    state::{Decision, State, cluster::quota::bounded, containers::container::vacant},
 };
 
 impl State {
@@ -28,7 +30,7 @@ impl State {
         !trial.containers.ptr_eq(&self.containers)
     }
 
-    pub(in crate::state) fn observe(
+    pub(crate) fn observe(
         &mut self,
         engine: EngineId,
         as_of: Revision,
@@ -162,7 +164,7 @@ fn awaits(old: &Container, engine: EngineId) -> bool {
 }
 
 /// Whether an operator registered it for whoever comes under its name, and nobody has.
-pub(in crate::state) fn is_promised(known: &Container) -> bool {
+pub(crate) fn is_promised(known: &Container) -> bool {
     known.state == ContainerState::Registered && !known.enrolled && known.engine_container.is_none()
 }
 

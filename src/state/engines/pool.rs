@@ -6,14 +6,12 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
+    Decision, State,
+    cluster::quota::{bounded, room},
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
         Container, ContainerId, ContainerSpec, ContainerState, EngineId, EventType, Name, ObjectKind,
         ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Subject,
-    },
-    state::{
-        Decision, State,
-        cluster::quota::{bounded, room},
     },
 };
 
@@ -24,7 +22,7 @@ pub(super) const DRAINED_WITHIN: Duration = Duration::from_secs(120);
 const REPLACED_WITHIN: Duration = Duration::from_secs(3600);
 
 impl State {
-    pub(in crate::state) fn decide_pool(&mut self, command: &PoolCommand) -> Decision {
+    pub(crate) fn decide_pool(&mut self, command: &PoolCommand) -> Decision {
         match command {
             PoolCommand::Create { id, spec } => {
                 self.has_room_for_pool(*id, spec)?;
@@ -177,7 +175,7 @@ impl State {
     }
 
     /// Marks a pool's container that is being fenced, so that the pool leaves it on its engine.
-    pub(in crate::state) fn keep_pool_container(&mut self, container: &Container) -> Option<()> {
+    pub(crate) fn keep_pool_container(&mut self, container: &Container) -> Option<()> {
         let id = container.labels.engine.get(POOL_LABEL)?.parse::<PoolId>().ok()?;
         let mut pool = (**self.pools.get(&id)?).clone();
         let number = pool.number_of(container.name.as_str())?;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use super::pool::DRAINED_WITHIN;
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{
         AgentSpec, ContainerSpec, Engine, EngineId, Mount, MountKind, Name, ONE_REPLICA, ONE_WRITER, Pool,
         PoolId, ProjectHome,
     },
-    state::{Decision, State},
 };
 
 /// The most projects whose engine the cluster remembers.
@@ -221,7 +221,7 @@ impl State {
     }
 
     /// Whether a spec has a volume that only one process may use. Those of its image count once an engine has reported them.
-    pub(in crate::state) fn has_exclusive_volume(&self, spec: &AgentSpec) -> bool {
+    pub(crate) fn has_exclusive_volume(&self, spec: &AgentSpec) -> bool {
         let pool = || self.image_pool(&spec.image_key()?);
         spec.container.as_ref().is_some_and(|one| {
             one.has_exclusive_mount()
@@ -230,14 +230,14 @@ impl State {
     }
 
     /// Why a spec cannot have several replicas.
-    pub(in crate::state) fn single_replica_reason(&self, spec: &AgentSpec) -> Option<&'static str> {
+    pub(crate) fn single_replica_reason(&self, spec: &AgentSpec) -> Option<&'static str> {
         match spec.has_host_port() {
             true => Some(ONE_REPLICA),
             false => self.has_exclusive_volume(spec).then_some(ONE_WRITER),
         }
     }
 
-    pub(in crate::state) fn check_replica_count(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_replica_count(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let why = self.single_replica_reason(spec).filter(|_| spec.replicas > 1);
         why.map_or(Ok(()), |why| Err(Rejection::Busy(why.into())))
     }

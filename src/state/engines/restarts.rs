@@ -4,13 +4,13 @@
 //! wait for it only while its engine responds. The pool controller bounds that wait by retiring the container.
 
 use crate::{
+    State,
     model::{Container, ContainerId, ContainerState, EngineId, EngineState, POOL_LABEL, Pool, ReplicaId},
-    state::State,
 };
 
 impl State {
     /// The pool container that has the newest files of a waiting replica, if its pool may still use it.
-    pub(in crate::state) fn pool_container_with_files(&self, replica: ReplicaId) -> Option<&Container> {
+    pub(crate) fn pool_container_with_files(&self, replica: ReplicaId) -> Option<&Container> {
         let container = self.containers.get(&self.open_directory_of(replica)?)?;
         let pool = self.pool(container.labels.engine.get(POOL_LABEL)?.parse().ok()?)?;
         let number = pool.number_of(container.name.as_str())?;
@@ -25,7 +25,7 @@ impl State {
     }
 
     /// The container that a replica waits for while its pool starts it again.
-    pub(in crate::state) fn restarting_container(&self, replica: ReplicaId) -> Option<ContainerId> {
+    pub(crate) fn restarting_container(&self, replica: ReplicaId) -> Option<ContainerId> {
         let container = self.pool_container_with_files(replica)?;
         let is_coming = container.fenced
             || container.waits_for_runner()

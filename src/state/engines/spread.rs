@@ -11,8 +11,8 @@ use std::{
 };
 
 use crate::{
+    State,
     model::{Agent, Container, ContainerId, ContainerState, Engine, EngineId, Name, Pool, Strategy},
-    state::State,
 };
 
 /// The most replicas that are spread by default. Each costs a pass over all containers, and balancing the load already scatters a
@@ -165,7 +165,7 @@ impl State {
     }
 
     /// Whether an agent's pool is adding a container on a further engine, for which its replicas should wait.
-    pub(in crate::state) fn awaits_further_engine(&self, agent: &Agent) -> bool {
+    pub(crate) fn awaits_further_engine(&self, agent: &Agent) -> bool {
         if agent.spec.replicas < 2 {
             return false;
         }

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    State,
     model::{
         ContainerId, ContainerState, EngineId, EngineRef, HostInfo, Labels, MACHINE_KEY, POOL_LABEL,
         Placement, PlacementRole, Pool, Resources,
     },
-    state::State,
 };
 
 impl State {

@@ -2,14 +2,14 @@
 
 use super::volumes::first_replica;
 use crate::{
+    State,
     command::Rejection,
     model::{Agent, Mount, ReplicaId, Revision},
-    state::State,
 };
 
 impl State {
     /// Rejects restoring these checkpoints if the runner could not overwrite the agent's volumes, or that would lose data.
-    pub(in crate::state) fn check_volumes_restorable(
+    pub(crate) fn check_volumes_restorable(
         &self,
         agent: &Agent,
         plan: &[(ReplicaId, Revision)],
@@ -47,7 +47,7 @@ impl State {
     }
 
     /// Whether a replica that has no process has left writes in its saved volumes that are in no save.
-    pub(in crate::state) fn has_unsaved_volumes(&self, replica: ReplicaId) -> bool {
+    pub(crate) fn has_unsaved_volumes(&self, replica: ReplicaId) -> bool {
         self.open_directory_of(replica).is_some()
             && self
                 .agent(replica.agent)
@@ -55,7 +55,7 @@ impl State {
     }
 
     /// Rejects an upload for an agent with saved volumes. A runner restores volumes only from a save.
-    pub(in crate::state) fn check_no_saved_volumes(&self, agent: &Agent) -> Result<(), Rejection> {
+    pub(crate) fn check_no_saved_volumes(&self, agent: &Agent) -> Result<(), Rejection> {
         match self.has_saved_volumes(agent) {
             false => Ok(()),
             true => Err(Rejection::Busy(format!(

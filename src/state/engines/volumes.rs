@@ -7,12 +7,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
+    State,
     command::Rejection,
     model::{
         Agent, AgentKind, AgentSpec, EngineId, Mount, MountKind, Name, Placement, Pool, ProjectHome,
         ProjectSite, ReplicaId,
     },
-    state::State,
 };
 
 /// A project forgets no incarnation, because it would then use an outdated volume. Beyond this many, volumes do not follow it.
@@ -315,7 +315,7 @@ impl State {
     }
 
     /// Whether the replica's next container will find all of a placement's files without a save.
-    pub(in crate::state) fn leaves_files_behind(&self, placement: &Placement) -> bool {
+    pub(crate) fn leaves_files_behind(&self, placement: &Placement) -> bool {
         self.spec_of(placement).is_some_and(|spec| {
             let is_moving = self
                 .home_of(spec)
@@ -325,7 +325,7 @@ impl State {
     }
 
     /// Records that a replica is about to start, so its volumes are restored. Returns whether that completes a move.
-    pub(in crate::state) fn finish_volume_restore(&mut self, replica: ReplicaId) -> bool {
+    pub(crate) fn finish_volume_restore(&mut self, replica: ReplicaId) -> bool {
         let mut finish = || {
             let spec = self
                 .spec_of(self.active(replica).filter(|one| self.is_at_home(one))?)?
@@ -339,7 +339,7 @@ impl State {
     }
 
     /// Records that a save of a placement has succeeded or failed.
-    pub(in crate::state) fn note_volume_save(&mut self, placement: &Placement, is_saved: bool) -> Option<()> {
+    pub(crate) fn note_volume_save(&mut self, placement: &Placement, is_saved: bool) -> Option<()> {
         let spec = self
             .spec_of(placement)
             .filter(|spec| spec.keeps_files() && spec.container.is_some())?
@@ -356,11 +356,7 @@ impl State {
     }
 
     /// Rejects a spec that would start on a new volume without restoring it.
-    pub(in crate::state) fn check_volume_change(
-        &self,
-        agent: &Agent,
-        next: &AgentSpec,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn check_volume_change(&self, agent: &Agent, next: &AgentSpec) -> Result<(), Rejection> {
         let is_restoring = self
             .home_of(&agent.spec)
             .is_some_and(|(_, home)| home.restoring.contains(&next.name));
@@ -377,7 +373,7 @@ impl State {
     }
 
     /// An agent's next spec may have volumes that are in no save.
-    pub(in crate::state) fn note_volume_change(&mut self, current: &AgentSpec, next: &AgentSpec) {
+    pub(crate) fn note_volume_change(&mut self, current: &AgentSpec, next: &AgentSpec) {
         if !saves_the_same(current, next) {
             self.set_volumes_saved(current, false);
         }

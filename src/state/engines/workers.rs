@@ -11,12 +11,13 @@
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
+    fit,
     model::{
         Container, ContainerId, ContainerState, Engine, EngineId, EngineState, EngineUrl, Labels,
         MACHINE_KEY, MAY_ADOPT, Name, OWN_PREFIX, ObservedContainer, POOL_LABEL, PoolId,
     },
-    state::{Decision, State, fit},
 };
 
 /// The labels with [`OWN_PREFIX`] that a worker's engine may report. The pool's label is verified before it counts.
@@ -111,7 +112,7 @@ impl State {
     }
 
     /// Ends the drains that a stopping worker has extended to the containers on its engine.
-    pub(in crate::state) fn end_engine_drain(&mut self, engine: Option<EngineId>) {
+    pub(crate) fn end_engine_drain(&mut self, engine: Option<EngineId>) {
         let containers = engine.into_iter().flat_map(|engine| self.containers_on(engine));
         let drained = containers.filter(|one| one.drain.as_ref().is_some_and(|drain| drain.by_runner));
         for known in drained.cloned().collect::<Vec<_>>() {
@@ -120,7 +121,7 @@ impl State {
     }
 
     /// Whether a container has a drain that its own runner requested, rather than an operator or its worker.
-    pub(in crate::state) fn drain_ends_with_restart(&self, container: &Container) -> bool {
+    pub(crate) fn drain_ends_with_restart(&self, container: &Container) -> bool {
         let is_by_runner = |one: &Container| one.drain.as_ref().is_some_and(|drain| drain.by_runner);
         let worker = container
             .engine
@@ -130,7 +131,7 @@ impl State {
     }
 
     /// Whether a worker's engine reports a name that a pool has given or may give to a container elsewhere.
-    pub(in crate::state) fn claims_pool_name(&self, engine: EngineId, name: &Name) -> bool {
+    pub(crate) fn claims_pool_name(&self, engine: EngineId, name: &Name) -> bool {
         self.engine(engine).is_some_and(|one| one.runner.is_some())
             && self.pools().any(|pool| {
                 // Without the number and its dash, because a name that is taken gets a suffix of the engine's choice.
@@ -226,7 +227,7 @@ impl State {
     }
 
     /// Rejects the removal of a worker, or of its engine, while that engine still runs agents.
-    pub(in crate::state) fn check_engine_is_idle(&self, engine: &Engine) -> Result<(), Rejection> {
+    pub(crate) fn check_engine_is_idle(&self, engine: &Engine) -> Result<(), Rejection> {
         let mut containers = self.containers_on(engine.id);
         containers.find(|one| !self.is_idle(one.id)).map_or(Ok(()), |busy| {
             Err(Rejection::Busy(format!(

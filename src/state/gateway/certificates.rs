@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{AcmeStep, Outcome, Rejection},
     model::{ACME_ACCOUNT, HostCertificate, HostName, MAX_CERTIFICATES, Name},
-    state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn take_acme_step(&mut self, term: u64, step: &AcmeStep) -> Decision {
+    pub(crate) fn take_acme_step(&mut self, term: u64, step: &AcmeStep) -> Decision {
         // An earlier leader must not replace the challenge that the current one is waiting for.
         if term != self.term {
             return Err(Rejection::Busy(format!(
@@ -65,7 +65,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(in crate::state) fn request_certificate(&mut self, host: &HostName) -> Decision {
+    pub(crate) fn request_certificate(&mut self, host: &HostName) -> Decision {
         let mut record = self.certificate_to_change(host)?;
         record.is_requested = true;
         self.certificates.insert(host.clone(), Arc::new(record));
@@ -88,7 +88,7 @@ impl State {
     }
 
     /// Whether every certificate has its private key.
-    pub(in crate::state) fn certificates_have_keys(&self) -> bool {
+    pub(crate) fn certificates_have_keys(&self) -> bool {
         let mut issued = self.certificates.values().filter_map(|one| one.issued.as_ref());
         issued.all(|one| self.system_secrets.contains_key(&one.key))
     }

@@ -8,9 +8,9 @@ mod certificates;
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection},
     model::{Agent, AgentSpec, ExposeAuth, GatewayPolicy, GatewaySettings, HostName, Name, name_prefix},
-    state::{Decision, State},
 };
 
 impl State {

@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::{
+    State,
     model::{
         Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, NamespaceGrant, PlacementRole, ReplicaId,
         Revision, Scope,
         hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
         name_prefix,
     },
-    state::State,
 };
 
 /// The mailboxes that one message reaches at most.

@@ -10,11 +10,11 @@ use std::ops::{Add, Sub};
 
 use super::{HubTotals, MAX_HUB_BYTES};
 use crate::{
+    State,
     model::{
         hub::{Address, HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, Sender},
         name_prefix,
     },
-    state::State,
 };
 
 const KEPT_FOR_SMALL: u64 = MAX_HUB_BYTES / 4;

@@ -10,12 +10,12 @@ use super::{
     replies::is_from_gateway,
 };
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{
         EventType, ObjectKind, Subject, Timestamp,
         hub::{Address, DeadLetter, DeadReason, MailboxId, OrderingKey},
     },
-    state::{Decision, State},
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(14 * 24 * 3600);

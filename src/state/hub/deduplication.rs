@@ -8,11 +8,12 @@ use smol_str::SmolStr;
 
 use super::{HubIndex, Work};
 use crate::{
+    State,
     model::{
         Timestamp,
         hub::{SendAck, Sender},
     },
-    state::{State, store::table},
+    store::table,
 };
 
 const KEEP_FOR: Duration = Duration::from_secs(3600);
@@ -35,7 +36,7 @@ fn keep_for(sender: Sender) -> Duration {
 
 /// The ids of one sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::state) struct RecentMessageIds {
+pub(crate) struct RecentMessageIds {
     /// Log time of the last one.
     last: Timestamp,
     /// The number of each message, and how many mailboxes took and refused it.

@@ -14,12 +14,13 @@ use super::{
     mailbox::{EntryEvent, MailboxEntry},
 };
 use crate::{
+    Decision, Index, State,
     command::{Outcome, Rejection},
     model::{
         AgentId, Name, ObjectKind, ReplicaId,
         hub::{Address, DeadReason, Key, MailboxId, OrderingKey},
     },
-    state::{Decision, Index, State, store::table},
+    store::table,
 };
 
 /// The number of discarded letters that one entry disposes of.
@@ -35,7 +36,7 @@ enum Cause {
 
 /// Letters that were detached from their mailbox.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::state) struct Discarded {
+pub(crate) struct Discarded {
     mailbox: MailboxId,
     /// The address cannot be looked up once the agent is deleted.
     address: Option<Address>,
@@ -67,7 +68,7 @@ impl HubIndex {
 
 impl State {
     /// Removes the mailboxes of an agent that is about to be deleted.
-    pub(in crate::state) fn drop_mailboxes(&mut self, agent: AgentId) {
+    pub(crate) fn drop_mailboxes(&mut self, agent: AgentId) {
         let work = &mut self.work_for_removal();
         // A receipt for a letter of one may make another one.
         while let Some(id) = { self.mailboxes_of(agent).next().map(|(id, _)| id.clone()) } {

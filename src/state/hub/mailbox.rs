@@ -18,7 +18,7 @@ use crate::{
         Revision, Timestamp,
         hub::{DeadReason, LetterCounts, MailboxPolicy, Message, OrderingKey, Sender, TopicPattern},
     },
-    state::store::table,
+    store::table,
 };
 
 /// No further series is handed out while receivers hold so many letters of a mailbox. One entry may have to give all of them back.

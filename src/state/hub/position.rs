@@ -17,6 +17,7 @@ use super::{
     send::seconds,
 };
 use crate::{
+    State,
     model::{
         Timestamp,
         hub::{
@@ -24,7 +25,6 @@ use crate::{
             NatsReading, first_number_of,
         },
     },
-    state::State,
 };
 
 /// A message that was found for a mailbox, and is not settled.

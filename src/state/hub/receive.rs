@@ -8,11 +8,11 @@ use super::{
     send::seconds,
 };
 use crate::{
+    State,
     model::{
         ReplicaId, Timestamp,
         hub::{DeadReason, Delivery, Disposition, Fetch, FetchResult, MailboxId, OrderingKey, Sender},
     },
-    state::State,
 };
 
 /// What one answer hands out at most, but for its first letter, in bytes.
@@ -226,7 +226,7 @@ impl State {
     }
 
     /// Gives back what a replica holds, once the process that has taken it acts no more. That costs no attempt, unless it has crashed.
-    pub(in crate::state) fn release_letters(&mut self, replica: ReplicaId, crashed: bool) {
+    pub(crate) fn release_letters(&mut self, replica: ReplicaId, crashed: bool) {
         for id in [MailboxId::Replica(replica), MailboxId::Agent(replica.agent)] {
             let held = self
                 .mailbox(&id)

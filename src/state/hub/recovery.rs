@@ -7,16 +7,16 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    State,
     model::{
         Timestamp,
         hub::{Delivery, FIRST_IN_NATS, MailboxId},
     },
-    state::State,
 };
 
 impl State {
     /// Continues message numbers after `last_number`, and takes back the messages that receivers hold. That costs no attempt.
-    pub(in crate::state) fn recover_hub(&mut self, last_number: u64, now: Timestamp) {
+    pub(crate) fn recover_hub(&mut self, last_number: u64, now: Timestamp) {
         self.hub.last_number = self.hub.last_number.max(last_number);
         (self.hub.recovered_number, self.hub.recovered_at) = (self.hub.last_number, now);
         for placement in self.placements.clone().values() {

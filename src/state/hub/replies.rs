@@ -13,6 +13,7 @@ use super::{
     mailbox::{EntryEvent, MailboxEntry},
 };
 use crate::{
+    State,
     model::{
         Timestamp,
         hub::{
@@ -20,7 +21,6 @@ use crate::{
             OutgoingMessage, Sender,
         },
     },
-    state::State,
 };
 
 /// Long enough for a requester that has lost its manager to ask another one.

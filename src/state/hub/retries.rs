@@ -8,11 +8,11 @@ use super::{
     send::seconds,
 };
 use crate::{
+    State,
     model::{
         Timestamp,
         hub::{DEFAULT_TTL_SECONDS, DeadReason, MailboxId, OrderingKey, RetryPolicy},
     },
-    state::State,
 };
 
 /// The retry schedules of a mailbox, and the current log time. Without a schedule, only `max_attempts` counts.

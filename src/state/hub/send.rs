@@ -11,6 +11,7 @@ use super::{
     mailbox::{EntryEvent, MailboxEntry, Stage},
 };
 use crate::{
+    State,
     model::{
         Event, Revision, Timestamp,
         hub::{
@@ -18,7 +19,6 @@ use crate::{
             MessageKind, OrderingKey, OutgoingMessage, PayloadForm, SendAck, SendResult, Sender,
         },
     },
-    state::State,
 };
 
 pub(super) fn seconds(count: u32) -> Duration {
@@ -233,7 +233,7 @@ impl State {
     }
 
     /// Gives an event to those who subscribe to its topic.
-    pub(in crate::state) fn publish(&mut self, event: &Event) {
+    pub(crate) fn publish(&mut self, event: &Event) {
         if self.index.hub.subscribers.is_empty() {
             return;
         }

@@ -6,14 +6,12 @@ use smol_str::SmolStr;
 
 use super::{Mailbox, ResolvedCaller};
 use crate::{
+    Decision, State,
+    cluster::quota::{MAX_INBOXES, MAX_SUBSCRIPTIONS_IN_ALL, Shared, room},
     command::{Outcome, Rejection},
     model::{
         Agent, AgentId, Name, ObjectKind, ReplicaId,
         hub::{HubError, HubErrorKind, MAX_SUBSCRIPTIONS, MailboxId, MailboxPolicy, Topic, TopicPattern},
-    },
-    state::{
-        Decision, State,
-        cluster::quota::{MAX_INBOXES, MAX_SUBSCRIPTIONS_IN_ALL, Shared, room},
     },
 };
 
@@ -67,10 +65,7 @@ impl State {
     }
 
     /// The pattern of each subscription, in order, from `first` on.
-    pub(in crate::state) fn subscribed_patterns<'a>(
-        &'a self,
-        first: &str,
-    ) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub(crate) fn subscribed_patterns<'a>(&'a self, first: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let all = self
             .index
             .hub
@@ -188,11 +183,7 @@ impl State {
     }
 
     /// Removes the subscriptions of an inbox that `ends` selects.
-    pub(in crate::state) fn end_subscriptions(
-        &mut self,
-        id: &MailboxId,
-        ends: impl Fn(&TopicPattern) -> bool,
-    ) {
+    pub(crate) fn end_subscriptions(&mut self, id: &MailboxId, ends: impl Fn(&TopicPattern) -> bool) {
         let before = self.mailbox(id).map(|one| one.chosen.clone()).unwrap_or_default();
         let kept: Patterns = before.iter().filter(|topics| !ends(topics)).cloned().collect();
         if kept.len() < before.len() {
@@ -221,7 +212,7 @@ impl State {
     }
 
     /// Has an agent's mailboxes follow its spec. What it has subscribed to, and may not read any more, ends.
-    pub(in crate::state) fn follow_spec(&mut self, agent: &Agent) {
+    pub(crate) fn follow_spec(&mut self, agent: &Agent) {
         if self.mailboxes.is_empty() && agent.spec.subscribe.is_empty() {
             return;
         }

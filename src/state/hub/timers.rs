@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::{Work, caller::Holder, send::seconds};
 use crate::{
+    State,
     model::{
         ContainerState, Timestamp,
         hub::{MailboxId, OUTAGE_DELAY, Sender},
     },
-    state::State,
 };
 
 /// How long the default retention of messages and dead letters is suspended after a change of leader. The cluster may have been off
@@ -70,7 +70,7 @@ impl State {
     }
 
     /// Makes the entry's log time visible to the leader's loops. A state is published only if its entry has touched a table.
-    pub(in crate::state) fn publish_time(&mut self) {
+    pub(crate) fn publish_time(&mut self) {
         self.touch(crate::model::ObjectKind::Message);
     }
 

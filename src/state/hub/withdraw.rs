@@ -6,8 +6,8 @@ use super::{
     send::seconds,
 };
 use crate::{
+    State,
     model::{Timestamp, hub::DeadReason},
-    state::State,
 };
 
 /// The delay before a retry doubles with each delivery, up to this.

@@ -10,13 +10,15 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{ClusterCommand, Outcome, Precondition, Rejection},
     model::{Breaker, Container, ContainerState, MassSilence, Revision},
-    state::{Decision, State, cluster::quota::bounded, reasons::Reasons},
+    reasons::Reasons,
 };
 
 impl State {
-    pub(in crate::state) fn open_breaker(&mut self, command: &ClusterCommand) -> Decision {
+    pub(crate) fn open_breaker(&mut self, command: &ClusterCommand) -> Decision {
         let ClusterCommand::OpenBreaker {
             term,
             version,
@@ -45,12 +47,12 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(in crate::state) fn close_breaker(&mut self, term: u64, version: Revision) -> Decision {
+    pub(crate) fn close_breaker(&mut self, term: u64, version: Revision) -> Decision {
         self.breaker_as_judged(term, version)?;
         self.settle_breaker()
     }
 
-    pub(in crate::state) fn lift_breaker(&mut self, condition: &Precondition) -> Decision {
+    pub(crate) fn lift_breaker(&mut self, condition: &Precondition) -> Decision {
         condition.check(Some(self.breaker.version))?;
         self.settle_breaker()
     }
@@ -103,7 +105,7 @@ impl State {
     }
 
     /// The reason for a state, with a word about the breaker where that is why it goes no further.
-    pub(in crate::state) fn reason_while_open(&self, state: ContainerState, reason: String) -> String {
+    pub(crate) fn reason_while_open(&self, state: ContainerState, reason: String) -> String {
         if state == ContainerState::Suspect && self.breaker.open.is_some() {
             reason + self.reasons().breaker_open_suffix()
         } else {

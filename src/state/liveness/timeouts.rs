@@ -1,17 +1,13 @@
 //! Applies changes to the heartbeat timeouts. All managers share the same timeouts, which change in log order.
 
 use crate::{
+    Decision, State,
     command::{Outcome, Precondition, Rejection},
     model::{Liveness, LivenessTimeouts, Revision},
-    state::{Decision, State},
 };
 
 impl State {
-    pub(in crate::state) fn set_windows(
-        &mut self,
-        windows: &LivenessTimeouts,
-        condition: &Precondition,
-    ) -> Decision {
+    pub(crate) fn set_windows(&mut self, windows: &LivenessTimeouts, condition: &Precondition) -> Decision {
         condition.check(Some(self.liveness.version))?;
         if let Some((key, reason)) = windows.problems().first() {
             return Err(Rejection::Refused(format!("`{key}` {reason}")));
@@ -28,7 +24,7 @@ impl State {
     }
 
     /// The leader has waited for as long as the earlier fence, on its own clock and in its own term.
-    pub(in crate::state) fn drop_earlier_fence(&mut self, term: u64, version: Revision) -> Decision {
+    pub(crate) fn drop_earlier_fence(&mut self, term: u64, version: Revision) -> Decision {
         if term != self.term || version != self.liveness.version {
             return Err(Rejection::Busy(
                 "the liveness timeouts or the leader changed while the previous fence timeout was running out".into(),

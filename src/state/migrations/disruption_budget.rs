@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::{
+    State,
     model::{Agent, AgentState, ContainerState, Placement, PlacementRole, Timestamp},
-    state::State,
 };
 
 /// A time by which everything has settled. Preemptions count by it at cluster version 1.
@@ -20,7 +20,7 @@ impl State {
     }
 
     /// Whether a placement is running, in a container that is heard from.
-    pub(in crate::state) fn is_healthy(&self, placement: &Placement) -> bool {
+    pub(crate) fn is_healthy(&self, placement: &Placement) -> bool {
         let container = self.containers.get(&placement.container);
         placement.state == AgentState::Running
             && container.is_some_and(|one| one.state == ContainerState::Ready)
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Whether the budget of its agent lets a placement be stopped. One that is not healthy serves nobody, and always may.
-    pub(in crate::state) fn may_interrupt(&self, placement: &Placement, now: Timestamp) -> bool {
+    pub(crate) fn may_interrupt(&self, placement: &Placement, now: Timestamp) -> bool {
         let acts = placement.role == PlacementRole::Active && self.is_healthy(placement);
         let agent = self.agents.get(&placement.replica.agent).filter(|_| acts);
         agent.is_none_or(|agent| self.spare(agent, now) >= isize::from(self.serves(agent, placement, now)))

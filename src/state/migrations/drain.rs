@@ -6,13 +6,14 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
+    Decision, State,
+    cluster::quota::bounded,
     command::{Outcome, Rejection, Selection},
     model::{Container, ContainerId, Drain, DrainState, OnDeadline, Placement, PlacementRole, Timestamp},
-    state::{Decision, State, cluster::quota::bounded},
 };
 
 impl State {
-    pub(in crate::state) fn drain(
+    pub(crate) fn drain(
         &mut self,
         which: &Selection,
         within: Option<Duration>,
@@ -88,7 +89,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(in crate::state) fn new_drain(&self, within: Option<Duration>, on_deadline: OnDeadline) -> Drain {
+    pub(crate) fn new_drain(&self, within: Option<Duration>, on_deadline: OnDeadline) -> Drain {
         Drain {
             state: DrainState::Draining,
             obstacle: None,
@@ -117,7 +118,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn set_drain(&mut self, known: &Arc<Container>, mut drain: Option<Drain>) {
+    pub(crate) fn set_drain(&mut self, known: &Arc<Container>, mut drain: Option<Drain>) {
         // A repeated request does not give jobs more time.
         if let Some((new, old)) = drain.as_mut().zip(known.drain.as_deref()) {
             new.started_at = old.started_at.or(new.started_at);
@@ -135,7 +136,7 @@ impl State {
     }
 
     /// Does what is due for all drains.
-    pub(in crate::state) fn advance_drains(&mut self) {
+    pub(crate) fn advance_drains(&mut self) {
         for id in self.index.draining.due(self.now) {
             let Some(known) = self.containers.get(&id).cloned() else {
                 continue;
@@ -173,7 +174,7 @@ impl State {
     }
 
     /// Whether an entry at this time would do something for a drain.
-    pub(in crate::state) fn drains_are_due(&self, now: Timestamp) -> bool {
+    pub(crate) fn drains_are_due(&self, now: Timestamp) -> bool {
         self.draining().any(|one| {
             let acts = |drain: &Drain| match drain.on_deadline {
                 OnDeadline::Force => {
@@ -199,7 +200,7 @@ impl State {
     }
 
     /// Whether the replicas in a container are stopped without regard to their budgets.
-    pub(in crate::state) fn is_forced(&self, container: &Container, now: Timestamp) -> bool {
+    pub(crate) fn is_forced(&self, container: &Container, now: Timestamp) -> bool {
         let drain = container.drain.as_deref();
         drain.is_some_and(|drain| drain.on_deadline == OnDeadline::Force && is_late(drain, now))
     }

@@ -3,13 +3,13 @@
 use imbl::{OrdMap, OrdSet};
 
 use crate::{
+    Placed,
     model::{ContainerId, Drain, DrainState, OnDeadline, Timestamp},
-    state::Placed,
 };
 
 /// The drains whose containers have not become empty.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::state) struct DrainIndex {
+pub(crate) struct DrainIndex {
     drains: OrdMap<ContainerId, Entry>,
     queue: OrdSet<(Timestamp, ContainerId)>,
 }
@@ -23,7 +23,7 @@ struct Entry {
 }
 
 impl DrainIndex {
-    pub(in crate::state) fn insert(&mut self, id: ContainerId, drain: &Drain, placed: Option<&Placed>) {
+    pub(crate) fn insert(&mut self, id: ContainerId, drain: &Drain, placed: Option<&Placed>) {
         let entry = Entry {
             deadline: drain.deadline.filter(|_| drain.state == DrainState::Draining),
             forces: drain.on_deadline == OnDeadline::Force,
@@ -33,14 +33,14 @@ impl DrainIndex {
         self.refresh(id, placed);
     }
 
-    pub(in crate::state) fn remove(&mut self, id: ContainerId) {
+    pub(crate) fn remove(&mut self, id: ContainerId) {
         if let Some(due) = self.drains.remove(&id).and_then(|entry| entry.due) {
             self.queue.remove(&(due, id));
         }
     }
 
     /// Must be called whenever the placements of a container change.
-    pub(in crate::state) fn refresh(&mut self, id: ContainerId, placed: Option<&Placed>) {
+    pub(crate) fn refresh(&mut self, id: ContainerId, placed: Option<&Placed>) {
         let Some(&entry) = self.drains.get(&id) else {
             return;
         };
@@ -58,18 +58,18 @@ impl DrainIndex {
     }
 
     /// The containers that are empty, have a placement that has ended, or have a deadline to act on, by id.
-    pub(in crate::state) fn due(&self, now: Timestamp) -> Vec<ContainerId> {
+    pub(crate) fn due(&self, now: Timestamp) -> Vec<ContainerId> {
         let due = self.queue.iter().take_while(|(due, _)| *due <= now);
         let mut ids: Vec<_> = due.map(|(_, id)| *id).collect();
         ids.sort_unstable();
         ids
     }
 
-    pub(in crate::state) fn containers(&self) -> impl Iterator<Item = &ContainerId> {
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &ContainerId> {
         self.drains.keys()
     }
 
-    pub(in crate::state) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.drains.is_empty()
     }
 }
@@ -79,7 +79,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{model::AgentState, state::fixture::StateFixture};
+    use crate::{fixture::StateFixture, model::AgentState};
 
     #[test]
     fn a_waiting_drain_is_not_visited_until_a_placement_ends() {

@@ -1,15 +1,13 @@
 //! Records the events of migrations, drains and pools.
 
 use crate::{
+    State,
+    cluster::events::TypeAndReason,
     model::{Container, DrainState, EventType, Migration, MigrationCause, MigrationStep, Pool},
-    state::{State, cluster::events::TypeAndReason, reasons::Reasons},
+    reasons::Reasons,
 };
 
-pub(in crate::state) fn of_migration(
-    state: &State,
-    old: Option<&Migration>,
-    new: &Migration,
-) -> Option<TypeAndReason> {
+pub(crate) fn of_migration(state: &State, old: Option<&Migration>, new: &Migration) -> Option<TypeAndReason> {
     let (what, reason) = match new.step {
         MigrationStep::Done => (EventType::MigrationDone, state.awaited(new)),
         MigrationStep::Undone => (EventType::MigrationUndone, state.awaited(new)),
@@ -37,11 +35,7 @@ pub(in crate::state) fn of_migration(
     ))
 }
 
-pub(in crate::state) fn of_drain(
-    old: Option<&Container>,
-    new: &Container,
-    reasons: Reasons,
-) -> Option<TypeAndReason> {
+pub(crate) fn of_drain(old: Option<&Container>, new: &Container, reasons: Reasons) -> Option<TypeAndReason> {
     let (old, new) = (old.and_then(|old| old.drain.as_deref()), new.drain.as_deref());
     if old.map(|old| old.state) == new.map(|new| new.state) {
         return None;
@@ -56,7 +50,7 @@ pub(in crate::state) fn of_drain(
     Some((what, reason.into()))
 }
 
-pub(in crate::state) fn of_pool(old: Option<&Pool>, new: Option<&Pool>) -> Option<TypeAndReason> {
+pub(crate) fn of_pool(old: Option<&Pool>, new: Option<&Pool>) -> Option<TypeAndReason> {
     let (Some(old), Some(new)) = (old, new) else {
         let what = new.map_or(EventType::Removed, |_| EventType::Added);
         let is_for_image = old.or(new).is_some_and(|pool| pool.spec.is_for_image());

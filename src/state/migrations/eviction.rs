@@ -7,16 +7,16 @@
 use std::sync::Arc;
 
 use crate::{
+    Decision, State,
     command::{Outcome, Rejection},
     model::{
         Agent, Handover, Migration, MigrationCause, MigrationStep, Placement, PlacementId, PlacementRole,
     },
-    state::{Decision, State},
 };
 
 impl State {
     /// Whether a placement that has to give way is left running for a migration.
-    pub(in crate::state) fn hands_over(&self, placement: &Placement) -> bool {
+    pub(crate) fn hands_over(&self, placement: &Placement) -> bool {
         let agent = self.agents.get(&placement.replica.agent);
         agent.is_some_and(|agent| agent.spec.handover == Handover::Standby)
             && (placement.role, placement.leaving) == (PlacementRole::Active, false)
@@ -24,7 +24,7 @@ impl State {
     }
 
     /// Whether a rollout leaves an outdated placement running for a migration.
-    pub(in crate::state) fn is_updated_by_migration(&self, agent: &Agent, placement: &Placement) -> bool {
+    pub(crate) fn is_updated_by_migration(&self, agent: &Agent, placement: &Placement) -> bool {
         let may_overlap = self
             .spec_of(placement)
             .is_some_and(|spec| spec.serves_beside_successor() && !self.has_exclusive_volume(spec));
@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Why one placement is among those, if it is.
-    pub(in crate::state) fn gives_way(&self, placement: &Placement) -> Option<MigrationCause> {
+    pub(crate) fn gives_way(&self, placement: &Placement) -> Option<MigrationCause> {
         let agent = self.agents.get(&placement.replica.agent)?;
         if self.index.moving.contains_key(&placement.replica) {
             None

@@ -3,12 +3,13 @@
 use std::{ops::Bound, sync::Arc};
 
 use crate::{
+    Decision, Index, State,
+    agents::fit::FeasibilityChecker,
     command::{MigrationCommand, Move, Outcome, Rejection},
     model::{
         AgentId, ContainerId, ContainerState, DrainState, MAX_REBALANCE_MOVES, Migration, MigrationCause,
         MigrationId, MigrationStep, ObjectKind, Placement, PlacementRole, Rebalance, ReplicaId,
     },
-    state::{Decision, Index, State, agents::fit::FeasibilityChecker},
 };
 
 /// Migrations under way at a time. Each entry looks at all of them.
@@ -18,7 +19,7 @@ pub const MAX_MOVING: usize = 256;
 const KEPT: usize = 10_000;
 
 impl State {
-    pub(in crate::state) fn decide_migration(&mut self, command: &MigrationCommand) -> Decision {
+    pub(crate) fn decide_migration(&mut self, command: &MigrationCommand) -> Decision {
         match command {
             MigrationCommand::Begin(wanted) => self.begin_migration(wanted),
             MigrationCommand::Evict(id) => self.evict(*id),
@@ -291,7 +292,7 @@ impl State {
 
 impl Index {
     /// Migrations of a replica are noted in their order.
-    pub(in crate::state) fn note_migration(&mut self, migration: &Migration) {
+    pub(crate) fn note_migration(&mut self, migration: &Migration) {
         self.last_migration.insert(migration.replica, migration.id);
         if migration.step.is_terminal() {
             self.moving.remove(&migration.replica);

@@ -16,19 +16,17 @@
 use std::sync::Arc;
 
 use crate::{
+    State,
+    agents::fit::{FeasibilityChecker, FilterFailure},
+    cluster::quota::bounded,
     model::{
         AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Placement,
         PlacementRole, Timestamp,
     },
-    state::{
-        State,
-        agents::fit::{FeasibilityChecker, FilterFailure},
-        cluster::quota::bounded,
-    },
 };
 
 /// One step.
-pub(in crate::state) struct Row {
+pub(crate) struct Row {
     pub step: MigrationStep,
     /// Whether it is done at this time, or why it can't be done any more.
     look: fn(&State, &Migration, Timestamp) -> Result<bool, String>,
@@ -39,7 +37,7 @@ pub(in crate::state) struct Row {
 }
 
 /// All steps that something follows.
-pub(in crate::state) const SAGA: [Row; 5] = [
+pub(crate) const SAGA: [Row; 5] = [
     // The target has room, and its runner fetches the checkpoint and the inputs. A standby process is started, without an epoch.
     // Race: another drain or a roll-out takes a replica down meanwhile. The budget is counted again, in the entry that freezes.
     // Race: the source's container is lost. Once it is fenced there is nothing to freeze, and the target takes over.
@@ -112,7 +110,7 @@ fn row(migration: &Migration) -> Option<&'static Row> {
 
 impl State {
     /// Takes all steps of migrations that are due.
-    pub(in crate::state) fn advance_migrations(&mut self) {
+    pub(crate) fn advance_migrations(&mut self) {
         for id in self.index.moving.clone().values() {
             while let Some(known) = self.migrations.get(id).cloned()
                 && let Some(row) = row(&known)
@@ -127,7 +125,7 @@ impl State {
     }
 
     /// Whether an entry at this time would take a step of a migration.
-    pub(in crate::state) fn migrations_are_due(&self, now: Timestamp) -> bool {
+    pub(crate) fn migrations_are_due(&self, now: Timestamp) -> bool {
         let is_due = |one| row(one).is_some_and(|row| self.look(row, one, now) != Ok(false));
         self.moving().any(|one| is_due(one))
     }
@@ -139,7 +137,7 @@ impl State {
         let is_open = self
             .containers
             .get(&known.to)
-            .is_some_and(|to| crate::state::agents::fit::open(to).is_ok());
+            .is_some_and(|to| crate::agents::fit::open(to).is_ok());
         failed.crowded_out = !is_open
             || self
                 .placements
@@ -238,7 +236,7 @@ fn fit_target<'a>(state: &'a State, migration: &Migration) -> Result<(&'a Placem
 
 fn prepared(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
     let (target, to) = fit_target(state, migration)?;
-    crate::state::agents::fit::open(to).map_err(|why| match why {
+    crate::agents::fit::open(to).map_err(|why| match why {
         FilterFailure::Unhealthy => state.reasons().target_unhealthy(&to.name),
         _ => format!("container `{}` {why}", to.name),
     })?;

@@ -6,11 +6,9 @@ use std::time::Duration;
 
 use super::pool::suppose;
 use crate::{
+    State,
+    fit::{self, Needs},
     model::{Agent, Desired, EngineId, HostInfo, Pool},
-    state::{
-        State,
-        fit::{self, Needs},
-    },
 };
 
 /// If a pool's project has to leave its engine: the least loaded one that suits its agents, and how long it waits first.

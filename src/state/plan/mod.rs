@@ -7,8 +7,6 @@
 //! Planning is pure, like `state`: a plan is a function of a snapshot. It may be stale by the time it is proposed, so the state
 //! machine checks each assignment to a container and each failure detection decision again against the current state.
 
-#![deny(clippy::disallowed_types, clippy::disallowed_methods)]
-
 mod agents;
 mod failover;
 mod liveness;

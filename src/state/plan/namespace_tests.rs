@@ -6,13 +6,11 @@ use serde_json::json;
 
 use super::pool_tests::{POOL, create, grow, join, policy, pool, step, with_engine, with_full_pool};
 use crate::{
+    State,
     command::{AgentCommand, Command, PoolCommand, Preemption},
+    fixture::{StateFixture, replica},
     model::{AgentId, AgentKind, AgentState, ContainerId, Desired, Scope},
     plan::{Planner, Wait, Waits, demands, replacement, selector_moves},
-    state::{
-        State,
-        fixture::{StateFixture, replica},
-    },
 };
 
 fn deploy(bench: &mut StateFixture, id: u64, name: &str) {

@@ -15,12 +15,13 @@ use super::{
     target,
 };
 use crate::{
+    State,
     command::{Outcome, PoolStep},
+    fit::FeasibilityChecker,
     model::{
         Agent, AgentId, Container, ContainerId, ContainerState, EngineId, HostInfo, Pool, PoolId, ReplicaId,
         Resources, text::sanitize,
     },
-    state::{State, fit::FeasibilityChecker},
 };
 
 /// Containers that a pool adds at a time.

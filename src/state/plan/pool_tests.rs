@@ -5,16 +5,14 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
+    State,
     command::{AgentCommand, AgentEdit, BundleCommand, Command, PoolCommand, PoolStep, Precondition, Stored},
+    fixture::{Result, StateFixture, found},
     model::{
         AgentId, Blob, BlobId, BundleId, Desired, EngineId, HostInfo, Labels, MAX_IMAGES, ObservedState,
         POOL_LABEL, Pool, PoolId, PoolSpec, UploadedImage,
     },
     plan::{demands, replacement},
-    state::{
-        State,
-        fixture::{Result, StateFixture, found},
-    },
 };
 
 pub(super) const POOL: PoolId = PoolId(1_000);

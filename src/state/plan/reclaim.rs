@@ -13,12 +13,10 @@ use super::{
     pool::{image_of, is_coming},
 };
 use crate::{
+    State,
     command::PoolStep,
+    fit::{FeasibilityChecker, FilterFailure},
     model::{Container, Pool},
-    state::{
-        State,
-        fit::{FeasibilityChecker, FilterFailure},
-    },
 };
 
 /// The most idle containers that are tried in one plan.

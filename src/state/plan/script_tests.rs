@@ -17,11 +17,11 @@ use crate::{
         AgentCommand, Binding, Command, ConfigCommand, ContainerCommand, IdempotencyKey, Outcome,
         Precondition, Principal, Proposal,
     },
+    fixture::{StateFixture, TERM, spec},
     model::{
         Agent, AgentId, Capabilities, Container, ContainerId, ContainerState, Desired, DisconnectPolicy,
         EventId, IncarnationClaim, Labels, ReplicaId, Resources, Revision, TokenId, session::PlacementReport,
     },
-    state::fixture::{StateFixture, TERM, spec},
 };
 
 const UPDATE: &str = "UPDATE_SCRIPTS";

@@ -7,19 +7,17 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
+    State,
     command::{
         AgentCommand, AgentEdit, Command, ContainerCommand, EngineCommand, LocateResult, PoolCommand,
         PoolStep, Precondition,
     },
+    fixture::{Result, StateFixture, found},
     model::{
         AgentId, AgentSpec, AgentState, ContainerId, Desired, EngineId, EngineState, HostInfo, Labels,
         ObservedState, POOL_LABEL, Pool, PoolId, Resources, session::PlacementReport,
     },
     plan::{Planner, demands, replacement},
-    state::{
-        State,
-        fixture::{Result, StateFixture, found},
-    },
 };
 
 fn set_policy(bench: &mut StateFixture, grants: Value) {
@@ -327,7 +325,7 @@ fn a_dependency_holds_back_a_first_start_and_an_update_but_not_a_recovery() {
     exit(&mut bench, AgentState::Failed, 1);
     let may_start = |bench: &StateFixture| {
         let web = bench.state.agent(AgentId(3)).unwrap();
-        crate::state::fit::FeasibilityChecker::of(&bench.state, web)
+        crate::fit::FeasibilityChecker::of(&bench.state, web)
             .dependencies()
             .is_ok()
     };

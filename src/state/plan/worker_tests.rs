@@ -9,13 +9,13 @@ use crate::{
         ClusterCommand, Command, ContainerCommand, EngineCommand, LocateResult, MigrationCommand, Outcome,
         PoolCommand, PoolStep, Precondition, Rejection,
     },
+    fixture::{Result, StateFixture, TOKEN, found},
     model::{
         AgentSpec, CallResponse, ContainerId, ContainerState, EngineId, EngineState, HostInfo, JoinToken,
         JoinTokenId, Labels, ObservedContainer, ObservedState, POOL_LABEL, Pool, PoolId, Resources,
         golden::stays,
     },
     plan::{Planner, departure, drains, growths},
-    state::fixture::{Result, StateFixture, TOKEN, found},
 };
 
 const ENGINE_TOKEN: JoinTokenId = JoinTokenId(2);
@@ -100,7 +100,7 @@ fn report(bench: &mut StateFixture, engine: u64, id: u64, name: &str, labels: &[
 #[test]
 fn an_offer_keeps_its_encoding_and_needs_version_3() {
     assert_eq!(offer_command(300).since(), 3);
-    stays("state/tests/golden/workers.txt", [("offer", offer_command(300))]);
+    stays("tests/golden/workers.txt", [("offer", offer_command(300))]);
 }
 
 #[test]

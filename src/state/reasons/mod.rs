@@ -37,7 +37,7 @@ impl State {
 /// A method without arguments returns a `&'static str`. One with arguments returns a `String`, and both texts must use them all.
 macro_rules! reasons {
     (@method $name:ident() $current:literal, $v1:literal) => {
-        pub(in crate::state) fn $name(self) -> &'static str {
+        pub(crate) fn $name(self) -> &'static str {
             match self {
                 Self::V1 => $v1,
                 Self::Current => $current,
@@ -45,7 +45,7 @@ macro_rules! reasons {
         }
     };
     (@method $name:ident($($arg:ident),+) $current:literal, $v1:literal) => {
-        pub(in crate::state) fn $name(self, $($arg: impl std::fmt::Display),+) -> String {
+        pub(crate) fn $name(self, $($arg: impl std::fmt::Display),+) -> String {
             match self {
                 Self::V1 => format!($v1, $($arg = $arg),+),
                 Self::Current => format!($current, $($arg = $arg),+),
@@ -53,7 +53,7 @@ macro_rules! reasons {
         }
     };
     ($($name:ident($($arg:ident),*) $current:literal, v1 $v1:literal;)+) => {
-        impl $crate::state::reasons::Reasons {
+        impl $crate::reasons::Reasons {
             $(reasons! { @method $name($($arg),*) $current, $v1 })+
         }
     };

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use crate::{
+    State,
     model::{AgentId, ContainerId, EngineId},
-    state::State,
 };
 
 /// Objects that are not what they were, or are not there any more, or were not there before.

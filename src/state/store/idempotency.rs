@@ -15,7 +15,7 @@ use crate::{
 
 const KEEP_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Tests fill it up.
-pub(in crate::state) const KEEP_AT_MOST: usize = if cfg!(test) { 1_000 } else { 1_000_000 };
+pub(crate) const KEEP_AT_MOST: usize = if cfg!(test) { 1_000 } else { 1_000_000 };
 
 /// A stored reply, with the key of its request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl Ord for ByKey {
 /// log, so equal caches encode to equal bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<Arc<CachedReply>>", into = "Vector<Arc<CachedReply>>")]
-pub(in crate::state) struct IdempotencyCache {
+pub(crate) struct IdempotencyCache {
     by_key: OrdSet<ByKey>,
     by_age: Vector<Arc<CachedReply>>,
 }
@@ -112,7 +112,7 @@ impl From<IdempotencyCache> for Vector<Arc<CachedReply>> {
 
 impl IdempotencyCache {
     /// The first answer to this key, or that the key was used for something else.
-    pub(in crate::state) fn find(&self, key: &IdempotencyKey) -> Option<Result<Reply, Rejection>> {
+    pub(crate) fn find(&self, key: &IdempotencyKey) -> Option<Result<Reply, Rejection>> {
         let ByKey(answer) = self.by_key.get(key as &dyn Scoped)?;
         Some(if answer.key.fingerprint == key.fingerprint {
             Ok(answer.reply.clone())
@@ -123,7 +123,7 @@ impl IdempotencyCache {
 
     /// Keeps the answer to a key that [`find`](Self::find) did not know, in the place of the oldest where there are as many
     /// as may be.
-    pub(in crate::state) fn remember(&mut self, key: &IdempotencyKey, reply: &Reply, now: Timestamp) {
+    pub(crate) fn remember(&mut self, key: &IdempotencyKey, reply: &Reply, now: Timestamp) {
         let answer = Arc::new(CachedReply {
             key: key.clone(),
             at: now,
@@ -137,7 +137,7 @@ impl IdempotencyCache {
     }
 
     /// Drops what has been kept for long enough. Called with each keyed entry, so it drops about one at a time.
-    pub(in crate::state) fn forget_old(&mut self, now: Timestamp) {
+    pub(crate) fn forget_old(&mut self, now: Timestamp) {
         while let Some(oldest) = self.by_age.front()
             && now.since(oldest.at) >= KEEP_FOR
         {
@@ -151,7 +151,7 @@ impl IdempotencyCache {
         }
     }
 
-    pub(in crate::state) fn len(&self) -> (usize, usize) {
+    pub(crate) fn len(&self) -> (usize, usize) {
         (self.by_key.len(), self.by_age.len())
     }
 }

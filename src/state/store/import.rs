@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::touched::TableRevisions;
 use crate::{
+    State,
+    cluster::events::Events,
     command::{IdempotencyKey, Reply},
     model::{
         Agent, Breaker, Config, Container, Engine, Event, EventId, Finding, JoinToken, ManagerId, Placement,
         Revision, Scan, Timestamp, Token, TrustedCa,
     },
-    state::{State, cluster::events::Events},
 };
 
 /// The tables of [`State`] that an older release had.

@@ -6,16 +6,14 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{journal::Journal, parallel::Job};
 use crate::{
+    ByState, State,
+    access::namespaces::Holdings,
+    agents::{placement::ByReplica, replica, shared_memory::SharedMemory, sleep::SleepIndex},
+    hub::HubIndex,
+    migrations::drain_index::DrainIndex,
     model::{
         AgentId, Blob, BlobId, BundleId, ContainerId, EngineId, HostName, InputKey, JoinTokenId, MigrationId,
         Name, NamespaceName, Placement, PlacementId, PlacementRole, ReplicaId, Resources, Timestamp,
-    },
-    state::{
-        ByState, State,
-        access::namespaces::Holdings,
-        agents::{placement::ByReplica, replica, shared_memory::SharedMemory, sleep::SleepIndex},
-        hub::HubIndex,
-        migrations::drain_index::DrainIndex,
     },
 };
 
@@ -24,7 +22,7 @@ const MANY_PLACEMENTS: usize = 1_000;
 
 /// What can be computed from the tables, kept for speed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::state) struct Index {
+pub(crate) struct Index {
     pub container_names: OrdMap<Name, ContainerId>,
     pub engine_containers: OrdMap<String, ContainerId>,
     /// The sum of what all records of containers take.
@@ -105,7 +103,7 @@ pub struct Placed {
 }
 
 impl State {
-    pub(in crate::state) fn compute_index(&self) -> Index {
+    pub(crate) fn compute_index(&self) -> Index {
         let mut index = Index::default();
         for container in self.containers.values() {
             index.note_container(container);

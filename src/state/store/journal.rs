@@ -7,8 +7,8 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{changes::differing, touched::Change};
 use crate::{
+    State,
     model::{Agent, AgentId, ContainerId, Placement, PlacementId, Revision},
-    state::State,
 };
 
 /// A container keeps as many entries as it has placements, within these bounds. More would not be faster to read than its list.
@@ -17,7 +17,7 @@ const MAX_ENTRIES: usize = 1_024;
 
 /// The recent changes of each container that has placements.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct Journal(OrdMap<ContainerId, Recent>);
+pub(crate) struct Journal(OrdMap<ContainerId, Recent>);
 
 /// Equal states may have different journals, for example if one of them was read from a snapshot.
 impl PartialEq for Journal {

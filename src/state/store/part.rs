@@ -4,13 +4,13 @@
 use std::io;
 
 use super::sections::{Section, SnapshotError, Writer};
-use crate::{model::ObjectKind, state::State};
+use crate::{State, model::ObjectKind};
 
 /// A decoded section, which sets its field of a state.
-pub(in crate::state) type Decoded = Box<dyn FnOnce(&mut State) + Send>;
+pub(crate) type Decoded = Box<dyn FnOnce(&mut State) + Send>;
 
 /// A field of the state.
-pub(in crate::state) struct Part {
+pub(crate) struct Part {
     /// Its section in snapshots.
     pub section: &'static str,
     /// Who waits for changes of such objects is woken when it changes.
@@ -24,16 +24,16 @@ pub(in crate::state) struct Part {
 /// one.
 macro_rules! part {
     ($field:ident, $form:ident $section:literal $(, $kind:ident)?) => {
-        $crate::state::store::part::Part {
+        $crate::store::part::Part {
             section: $section,
             kinds: &[$($crate::model::ObjectKind::$kind)?],
             write: |state, out| out.part($section, 1, &state.$field),
             read: |section| {
                 let value = section.$form(1)?;
-                Ok(Box::new(move |state: &mut $crate::state::State| state.$field = value))
+                Ok(Box::new(move |state: &mut $crate::State| state.$field = value))
             },
             differs: |one, other| one.$field != other.$field,
         }
     };
 }
-pub(in crate::state) use part;
+pub(crate) use part;

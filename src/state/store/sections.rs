@@ -57,17 +57,17 @@ pub enum SnapshotError {
 }
 
 /// Writes sections.
-pub(in crate::state) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     out: &'a mut dyn Write,
 }
 
 impl<'a> Writer<'a> {
-    pub(in crate::state) fn new(out: &'a mut dyn Write) -> Self {
+    pub(crate) fn new(out: &'a mut dyn Write) -> Self {
         Self { out }
     }
 
     /// A section that is needed, unless nothing is in it.
-    pub(in crate::state) fn part<T>(&mut self, name: &str, version: u16, rows: &T) -> io::Result<()>
+    pub(crate) fn part<T>(&mut self, name: &str, version: u16, rows: &T) -> io::Result<()>
     where
         T: Serialize + Default + PartialEq,
     {
@@ -78,7 +78,7 @@ impl<'a> Writer<'a> {
     }
 
     /// A section; `needed` says that who does not know it can't do without it.
-    pub(in crate::state) fn section(
+    pub(crate) fn section(
         &mut self,
         name: &str,
         version: u16,
@@ -100,7 +100,7 @@ impl<'a> Writer<'a> {
     }
 
     /// After the last section.
-    pub(in crate::state) fn end(self) -> io::Result<()> {
+    pub(crate) fn end(self) -> io::Result<()> {
         self.out.write_all(&[0])
     }
 }
@@ -154,13 +154,13 @@ impl Write for Blocks<'_> {
 }
 
 /// Reads sections.
-pub(in crate::state) struct Reader<R> {
+pub(crate) struct Reader<R> {
     from: R,
     seen: Vec<String>,
 }
 
 /// One section.
-pub(in crate::state) struct Section {
+pub(crate) struct Section {
     name: String,
     version: u16,
     needed: bool,
@@ -168,13 +168,13 @@ pub(in crate::state) struct Section {
 }
 
 impl<R: Read> Reader<R> {
-    pub(in crate::state) fn new(from: R) -> Self {
+    pub(crate) fn new(from: R) -> Self {
         let seen = Vec::new();
         Self { from, seen }
     }
 
     /// The next section, whose checksum holds; `None` at the end.
-    pub(in crate::state) fn next(&mut self) -> Result<Option<Section>, SnapshotError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Section>, SnapshotError> {
         let mut crc = crc32fast::Hasher::new();
         let [length] = self.take(&mut crc)?;
         if length == 0 {
@@ -242,7 +242,7 @@ impl<R: Read> Reader<R> {
 }
 
 impl Section {
-    pub(in crate::state) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
@@ -252,12 +252,12 @@ impl Section {
     }
 
     /// What is in it. `newest` is the last version of this section that is known here.
-    pub(in crate::state) fn value<T: DeserializeOwned>(&self, newest: u16) -> Result<T, SnapshotError> {
+    pub(crate) fn value<T: DeserializeOwned>(&self, newest: u16) -> Result<T, SnapshotError> {
         self.whole(newest, |rows| T::deserialize(rows))
     }
 
     /// As [`value`](Self::value), of a table.
-    pub(in crate::state) fn table<K, V>(&self, newest: u16) -> Result<OrdMap<K, V>, SnapshotError>
+    pub(crate) fn table<K, V>(&self, newest: u16) -> Result<OrdMap<K, V>, SnapshotError>
     where
         K: DeserializeOwned + Ord + Clone,
         V: DeserializeOwned + Clone,

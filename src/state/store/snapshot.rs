@@ -16,8 +16,8 @@ use super::{
     touched::TableRevisions,
 };
 use crate::{
+    PARTS, State,
     model::{ManagerId, ObjectKind, PlacementId, Revision, Tables, Timestamp, named::named},
-    state::{PARTS, State},
 };
 
 /// The single numbers and texts.

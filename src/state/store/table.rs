@@ -34,7 +34,7 @@ where
     }
 }
 
-pub(in crate::state) fn read<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
+pub(crate) fn read<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,
     K: Deserialize<'de> + Ord + Clone,

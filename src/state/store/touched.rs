@@ -16,16 +16,14 @@ use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::idempotency::IdempotencyCache;
 use crate::{
+    Index, PARTS, State,
+    access::audit::Audit,
+    agents::replica::{self, ReplicaStatus},
+    cluster::events::Events,
     model::{
         Agent, AgentId, AgentState, Container, ContainerId, ContainerState, Engine, EngineId, Migration,
         MigrationId, Name, ObjectKind, Placement, PlacementId, PlacementRole, Pool, PoolId, ReplicaId,
         Revision, Tables,
-    },
-    state::{
-        Index, PARTS, State,
-        access::audit::Audit,
-        agents::replica::{self, ReplicaStatus},
-        cluster::events::Events,
     },
 };
 
@@ -35,11 +33,11 @@ pub struct TableRevisions([Revision; ObjectKind::ALL.len()]);
 
 impl TableRevisions {
     /// As after a snapshot, which doesn't tell them apart.
-    pub(in crate::state) fn all(revision: Revision) -> Self {
+    pub(crate) fn all(revision: Revision) -> Self {
         Self([revision; ObjectKind::ALL.len()])
     }
 
-    pub(in crate::state) fn note(&mut self, touched: Tables, revision: Revision) {
+    pub(crate) fn note(&mut self, touched: Tables, revision: Revision) {
         for kind in touched.kinds() {
             self.0[kind as usize] = revision;
         }
@@ -60,7 +58,7 @@ impl TableRevisions {
 
 /// The agents and placements that the current command has written, with their earlier values.
 #[derive(Debug, Clone, Default)]
-pub(in crate::state) struct Written {
+pub(crate) struct Written {
     pub agents: BTreeMap<AgentId, Option<Arc<Agent>>>,
     pub placements: BTreeMap<PlacementId, Option<Arc<Placement>>>,
     /// The earlier state including these tables, with which debug builds check the recorded changes.
@@ -68,10 +66,10 @@ pub(in crate::state) struct Written {
 }
 
 /// An object as it was and as it is; `None` while it was not there.
-pub(in crate::state) type Change<K, V> = (K, Option<Arc<V>>, Option<Arc<V>>);
+pub(crate) type Change<K, V> = (K, Option<Arc<V>>, Option<Arc<V>>);
 
 /// The objects that a command changed, made or removed, of those that events are about.
-pub(in crate::state) struct Changed {
+pub(crate) struct Changed {
     pub containers: Vec<Change<ContainerId, Container>>,
     pub agents: Vec<AgentChange>,
     pub engines: Vec<Change<EngineId, Engine>>,
@@ -80,7 +78,7 @@ pub(in crate::state) struct Changed {
 }
 
 /// What changed in an agent. It becomes another one with each change of its placements.
-pub(in crate::state) struct AgentChange {
+pub(crate) struct AgentChange {
     pub id: AgentId,
     pub name: Name,
     /// The agent before the command.
@@ -96,7 +94,7 @@ pub(in crate::state) struct AgentChange {
 impl State {
     /// Begins to record changes, and returns the parts of the state that [`Self::note_changes`] compares. Agents, placements and
     /// indexes are not among them.
-    pub(in crate::state) fn before(&mut self) -> Self {
+    pub(crate) fn before(&mut self) -> Self {
         self.written = Written::default();
         let before = Self {
             agents: OrdMap::new(),
@@ -118,7 +116,7 @@ impl State {
     }
 
     /// Finds what a command about anything but configs has changed, counts it, and notes which tables that touched.
-    pub(in crate::state) fn note_changes(&mut self, before: &Self, cluster: bool) -> Changed {
+    pub(crate) fn note_changes(&mut self, before: &Self, cluster: bool) -> Changed {
         let written = std::mem::take(&mut self.written);
         let placements = changes_at(written.placements, &self.placements);
         let agents = changes_at(written.agents, &self.agents);
@@ -298,7 +296,7 @@ impl ByState {
         self.replicas[state as usize]
     }
 
-    pub(in crate::state) fn note_container(&mut self, state: ContainerState) {
+    pub(crate) fn note_container(&mut self, state: ContainerState) {
         self.containers[state as usize] += 1;
     }
 
@@ -306,7 +304,7 @@ impl ByState {
         self.containers[state as usize] -= 1;
     }
 
-    pub(in crate::state) fn note_replica(&mut self, state: AgentState) {
+    pub(crate) fn note_replica(&mut self, state: AgentState) {
         self.replicas[state as usize] += 1;
     }
 

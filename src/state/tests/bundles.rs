@@ -233,8 +233,8 @@ fn bundles_need_version_2_and_a_current_runner() {
     let mut container = (**bench.state.container(ContainerId(2)).unwrap()).clone();
     container.capabilities.runner = "0.1.0".into();
     let agent = bench.state.agent(AgentId(1)).unwrap().clone();
-    let verdict = crate::state::fit::FeasibilityChecker::of(&bench.state, &agent).check(&container);
-    assert_eq!(verdict, Err(crate::state::fit::FilterFailure::OldRunner));
+    let verdict = crate::fit::FeasibilityChecker::of(&bench.state, &agent).check(&container);
+    assert_eq!(verdict, Err(crate::fit::FilterFailure::OldRunner));
     assert_eq!(agent.spec.since(), 2);
 
     let commands = [
@@ -263,5 +263,5 @@ fn bundles_need_version_2_and_a_current_runner() {
     ];
     let commands = commands.map(|(name, command)| (name, Command::Bundle(command)));
     assert!(commands.iter().all(|(_, command)| command.since() == 2));
-    crate::model::golden::stays("state/tests/golden/bundles.txt", commands);
+    crate::model::golden::stays("tests/golden/bundles.txt", commands);
 }

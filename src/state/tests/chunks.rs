@@ -323,5 +323,5 @@ fn the_commands_need_version_2_and_keep_their_encoding() {
         ("put", saving(1, writer, &[1])),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 2));
-    crate::model::golden::stays("state/tests/golden/chunks.txt", commands);
+    crate::model::golden::stays("tests/golden/chunks.txt", commands);
 }

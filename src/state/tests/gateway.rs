@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     command::{AcmeStep, AgentEdit, ClusterCommand, HubCommand, HubOp},
+    fixture::spec,
     model::{
         AcmeChallenge, CallerScope, GatewayPolicy, HostCertificate, HostName, IssuedCertificate,
         OrderFailure, Role, Sealed, Token, TokenId,
         golden::stays,
         hub::{HubCaller, MailboxId, OutgoingMessage},
     },
-    state::fixture::spec,
 };
 
 fn exposed(expose: Value) -> AgentSpec {
@@ -123,7 +123,7 @@ fn the_commands_keep_their_encoding_and_need_version_2() {
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 2));
     stays(
-        "state/tests/golden/gateway.txt",
+        "tests/golden/gateway.txt",
         commands.into_iter().chain([("webhook", webhook("id"))]),
     );
 }
@@ -247,7 +247,7 @@ fn hosts_and_certificates_keep_their_encoding_and_need_version_3() {
         ("deploy", deploy(json!({"hosts": ["a.example"]}))),
     ]);
     assert!(commands.iter().all(|(_, command)| command.since() == 3));
-    stays("state/tests/golden/certificates.txt", commands);
+    stays("tests/golden/certificates.txt", commands);
 }
 
 #[test]
@@ -264,5 +264,5 @@ fn the_record_of_a_certificate_keeps_its_encoding() {
             _ => {}
         }
     }
-    stays("state/tests/golden/certificate_records.txt", [("record", record)]);
+    stays("tests/golden/certificate_records.txt", [("record", record)]);
 }

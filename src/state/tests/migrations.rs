@@ -5,11 +5,11 @@ use serde_json::json;
 use super::*;
 use crate::{
     command::MigrationCommand,
+    migrations::saga::SAGA,
     model::{
         Desired, Migration,
         MigrationStep::{self, Done, Failed, Freeze, Prepare, Release, Undo, Undone, Verify},
     },
-    state::migrations::saga::SAGA,
 };
 
 pub(super) fn migration(bench: &StateFixture) -> Migration {

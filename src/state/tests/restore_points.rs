@@ -166,5 +166,5 @@ fn restores_and_evictions_need_version_3_and_keep_their_encoding() {
         ("evict", Command::Bundle(BundleCommand::Evict)),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 3));
-    crate::model::golden::stays("state/tests/golden/retention.txt", commands);
+    crate::model::golden::stays("tests/golden/retention.txt", commands);
 }

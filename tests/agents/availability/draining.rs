@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::model::{AgentState, RolloutState};
+use quorate_model::{AgentState, RolloutState};
 use serde_json::json;
 use tokio::{task::JoinHandle, time::sleep};
 

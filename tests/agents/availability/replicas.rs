@@ -1,6 +1,6 @@
 //! Calls to replicas that do not listen, hang up or are stopping.
 
-use quorate::model::{AgentState, RolloutState};
+use quorate_model::{AgentState, RolloutState};
 use serde_json::json;
 
 use super::Site;
@@ -23,7 +23,7 @@ async fn an_exposed_agent_runs_only_while_it_listens_and_is_not_restarted_for_th
     site.stage
         .reaches("shop", AgentState::Starting, "not listening on `$PORT`")
         .await;
-    let is_reverted = |agent: &quorate::client::types::AgentView| {
+    let is_reverted = |agent: &quorate_client::types::AgentView| {
         agent.rollout.as_ref().unwrap().state == RolloutState::Reverted
     };
     site.stage.until("shop", is_reverted).await;

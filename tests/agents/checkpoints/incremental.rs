@@ -2,10 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use quorate::{
-    client::Page,
-    model::{AgentState, digest},
-};
+use quorate_client::Page;
+use quorate_model::{AgentState, digest};
 use serde_json::json;
 
 use crate::{

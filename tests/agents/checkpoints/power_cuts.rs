@@ -5,7 +5,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

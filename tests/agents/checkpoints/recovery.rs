@@ -2,10 +2,8 @@
 
 use std::{fs, net::TcpListener};
 
-use quorate::{
-    client::{Condition, EventFilter, Page, types::AgentView},
-    model::{AgentState, EventId},
-};
+use quorate_client::{Condition, EventFilter, Page, types::AgentView};
+use quorate_model::{AgentState, EventId};
 use serde_json::json;
 
 use crate::stage::{IDLE, Stage};

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
-use quorate::{client::types::CheckpointView, model::AgentState};
+use quorate_client::types::CheckpointView;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use super::recovery::others_join;

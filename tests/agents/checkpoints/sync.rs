@@ -4,7 +4,7 @@
 //! got there because output waited for it.
 
 use axum::body::Body;
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -14,7 +14,7 @@ use std::{
     process::Command,
 };
 
-use quorate::model::RolloutState;
+use quorate_model::RolloutState;
 use serde_json::{Value, json};
 
 use crate::stage::{Stage, epochs};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

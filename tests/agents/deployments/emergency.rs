@@ -1,10 +1,8 @@
 //! Emergency stops, with real processes.
 
-use quorate::{
-    client::{Page, types::EmergencyStopRequest},
-    dev::docker::docker,
-    model::{AgentState, Desired},
-};
+use quorate::dev::docker::docker;
+use quorate_client::{Page, types::EmergencyStopRequest};
+use quorate_model::{AgentState, Desired};
 use serde_json::json;
 
 use crate::stage::{IDLE, Stage};

@@ -1,7 +1,8 @@
 //! Jobs, and what a process finds when it starts.
 
 use nix::sys::signal::Signal;
-use quorate::{client::types::AgentView, model::AgentState};
+use quorate_client::types::AgentView;
+use quorate_model::AgentState;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -188,7 +189,7 @@ async fn what_has_ended_is_started_by_policy_or_by_verb_and_a_run_outlives_its_m
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
-    use quorate::model::RunResult;
+    use quorate_model::RunResult;
     let stage = Stage::with_processes(&["box"]).await;
     stage
         .fails(
@@ -229,7 +230,7 @@ async fn a_scheduled_job_runs_at_its_times_and_by_hand() {
             serde_json::json!({"kind": "job", "schedule": "*/2 * * * * *"}),
         )
         .await;
-    let on_time = |run: &&quorate::model::JobRun| {
+    let on_time = |run: &&quorate_model::JobRun| {
         run.result == RunResult::Succeeded
             && run
                 .due

@@ -11,7 +11,7 @@ use std::fs::File;
 
 use axum::body::Body;
 use futures::{SinkExt, StreamExt, channel::mpsc};
-use quorate::model::RolloutState;
+use quorate_model::RolloutState;
 use serde_json::json;
 
 use crate::{

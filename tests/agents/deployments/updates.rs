@@ -1,10 +1,8 @@
 //! Replicas, updates and the verbs around them.
 
-use quorate::{
-    client::types::AgentView,
-    dev::docker::docker,
-    model::{AgentState, RolloutState},
-};
+use quorate::dev::docker::docker;
+use quorate_client::types::AgentView;
+use quorate_model::{AgentState, RolloutState};
 use serde_json::json;
 
 use crate::stage::{API, IDLE, Stage, epochs};

@@ -112,7 +112,7 @@ async fn a_signal_to_run_removes_its_job() {
     let stage = Stage::with_processes(&["a"]).await;
     let mut signals = vec![Signal::SIGTERM];
     // Under `nohup` the command inherits that SIGHUP is ignored.
-    let nohup = quorate::model::hangup::is_ignored(&std::fs::read_to_string("/proc/self/status").unwrap());
+    let nohup = quorate_model::hangup::is_ignored(&std::fs::read_to_string("/proc/self/status").unwrap());
     signals.extend((!nohup).then_some(Signal::SIGHUP));
     for signal in signals {
         let name = signal.as_str().to_lowercase();

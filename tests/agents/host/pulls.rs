@@ -7,11 +7,9 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use data_encoding::BASE64;
-use quorate::{
-    dev::docker::docker,
-    engine::{Endpoint, PoolEngine, RegistryLogin},
-    model::{Pool, PoolId, PoolSpec, Timestamp},
-};
+use quorate::dev::docker::docker;
+use quorate_engine::{Endpoint, PoolEngine, RegistryLogin};
+use quorate_model::{Pool, PoolId, PoolSpec, Timestamp};
 use tokio::{net::TcpListener, sync::watch};
 
 use super::Cleanup;

@@ -5,10 +5,8 @@ mod packs;
 
 use std::time::SystemTime;
 
-use quorate::{
-    client::{KeyFilter, Page},
-    model::{Timestamp, hub::StateOwner},
-};
+use quorate_client::{KeyFilter, Page};
+use quorate_model::{Timestamp, hub::StateOwner};
 use serde_json::{Value, json};
 
 use crate::{
@@ -238,7 +236,7 @@ async fn an_operator_lists_reads_replaces_and_deletes_keys() {
     );
     let missing = stage
         .client
-        .delete_state("bank", &key("eu/a"), quorate::client::Condition::Any)
+        .delete_state("bank", &key("eu/a"), quorate_client::Condition::Any)
         .await;
     assert_eq!(missing.unwrap_err().code(), Some("not_found"));
     assert!(

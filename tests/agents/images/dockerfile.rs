@@ -5,10 +5,8 @@ use std::{
     os::unix::fs::{PermissionsExt, symlink},
 };
 
-use quorate::{
-    dev::docker::docker,
-    model::{BundleId, digest},
-};
+use quorate::dev::docker::docker;
+use quorate_model::{BundleId, digest};
 use serde_json::{Value, json};
 
 use super::{Fixture, tags};

@@ -7,11 +7,9 @@ mod volumes;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use quorate::{
-    client::{Page, types::PoolState},
-    dev::docker::docker,
-    model::AgentState,
-};
+use quorate::dev::docker::docker;
+use quorate_client::{Page, types::PoolState};
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{stage::Stage, support::Cluster};

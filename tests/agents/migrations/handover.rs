@@ -1,6 +1,6 @@
 //! Agents that can stand by are migrated for roll-outs and preemptions, too.
 
-use quorate::model::{AgentState, MigrationCause, MigrationStep, RolloutState};
+use quorate_model::{AgentState, MigrationCause, MigrationStep, RolloutState};
 use serde_json::{Value, json};
 
 use crate::{

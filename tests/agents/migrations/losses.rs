@@ -2,10 +2,8 @@
 
 use std::time::Instant;
 
-use quorate::{
-    client::{EventFilter, Page, types::EngineRequest},
-    model::{AgentState, EventType},
-};
+use quorate_client::{EventFilter, Page, types::EngineRequest};
+use quorate_model::{AgentState, EventType};
 use serde_json::json;
 use tokio::process::Command;
 

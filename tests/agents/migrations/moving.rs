@@ -2,11 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{
-    client::types::MigrateRequest,
-    dev::docker::docker,
-    model::{AgentState, ContainerState, DrainState, MigrationStep},
-};
+use quorate::dev::docker::docker;
+use quorate_client::types::MigrateRequest;
+use quorate_model::{AgentState, ContainerState, DrainState, MigrationStep};
 use serde_json::json;
 
 use crate::{

@@ -2,12 +2,10 @@
 
 use std::fs;
 
-use quorate::{
-    dev::docker::docker,
-    model::{
-        ContainerState,
-        MigrationStep::{self, Done, Failed, Freeze, Prepare, Release, Undo, Undone, Verify},
-    },
+use quorate::dev::docker::docker;
+use quorate_model::{
+    ContainerState,
+    MigrationStep::{self, Done, Failed, Freeze, Prepare, Release, Undo, Undone, Verify},
 };
 use serde_json::json;
 

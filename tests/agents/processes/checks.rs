@@ -1,6 +1,6 @@
 //! Health checks, progress, and what becomes of agents that keep crashing.
 
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

@@ -6,7 +6,7 @@ use nix::sys::{
     resource::{Resource, getrlimit, setrlimit},
     signal::Signal,
 };
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{
@@ -138,7 +138,7 @@ async fn a_secret_is_found_nowhere_but_in_its_agent_also_under_a_new_key() {
     for _ in 0..60 {
         stage
             .client
-            .put_secret("other", "x".into(), quorate::client::Condition::Any)
+            .put_secret("other", "x".into(), quorate_client::Condition::Any)
             .await
             .unwrap();
     }

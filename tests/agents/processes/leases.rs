@@ -1,7 +1,7 @@
 //! Exclusive agents during an outage of the managers.
 
 use nix::sys::signal::Signal;
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use super::local_api::LocalApi;

@@ -6,7 +6,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::model::{AgentState, Timestamp};
+use quorate_model::{AgentState, Timestamp};
 use serde_json::json;
 
 use crate::{stage::Stage, support::runner::Runner};

@@ -1,6 +1,7 @@
 //! Output arrives whole, or the exit code says that it did not.
 
-use quorate::{dev::docker::docker, model::AgentState};
+use quorate::dev::docker::docker;
+use quorate_model::AgentState;
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -1,9 +1,7 @@
 //! Output that a reason quotes reaches only those who may read logs.
 
-use quorate::{
-    client::{Client, types::TokenRequest},
-    model::{AgentState, Role},
-};
+use quorate_client::{Client, types::TokenRequest};
+use quorate_model::{AgentState, Role};
 use serde_json::json;
 
 use super::local_api::LocalApi;

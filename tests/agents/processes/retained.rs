@@ -1,10 +1,8 @@
 //! The managers retain the tail of a log, so it can be read after its container is gone.
 
-use quorate::{
-    client::{LogFilter, types::EngineRequest},
-    dev::docker::docker,
-    model::AgentState,
-};
+use quorate::dev::docker::docker;
+use quorate_client::{LogFilter, types::EngineRequest};
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

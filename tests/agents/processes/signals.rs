@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

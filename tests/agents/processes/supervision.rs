@@ -1,6 +1,6 @@
 //! Agents outlive their runner, but not the lack of one.
 
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use serde_json::json;
 
 use crate::{

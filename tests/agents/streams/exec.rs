@@ -1,9 +1,7 @@
 //! Commands beside agents and in containers.
 
-use quorate::{
-    client::{ExecReceiver, ExecTarget},
-    model::{ExecInput, ExecOutput, ProcessSignal, TerminalSize},
-};
+use quorate_client::{ExecReceiver, ExecTarget};
+use quorate_model::{ExecInput, ExecOutput, ProcessSignal, TerminalSize};
 use serde_json::json;
 
 use crate::stage::Stage;

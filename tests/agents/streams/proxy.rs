@@ -4,11 +4,9 @@ use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
 use axum::body::{Body, to_bytes};
 use futures::{SinkExt, StreamExt, channel::mpsc, stream};
-use quorate::{
-    client::{Page, types::TokenRequest},
-    dev::docker::docker,
-    model::{PROXIED_IN, PROXIED_OUT, Role},
-};
+use quorate::dev::docker::docker;
+use quorate_client::{Page, types::TokenRequest};
+use quorate_model::{PROXIED_IN, PROXIED_OUT, Role};
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},

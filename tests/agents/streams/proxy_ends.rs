@@ -13,7 +13,7 @@ use axum::{
 };
 use hyper::{body::Incoming, client, server, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate::http::proxy::Connection;
+use quorate_http::proxy::Connection;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde_json::{Map, Value, json};
 use tokio::{

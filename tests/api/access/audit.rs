@@ -2,10 +2,8 @@
 
 use std::time::Instant;
 
-use quorate::{
-    client::{AuditFilter, Page, types::TokenRequest},
-    model::Role,
-};
+use quorate_client::{AuditFilter, Page, types::TokenRequest};
+use quorate_model::Role;
 
 use crate::manager::{Manager, PATIENCE};
 

@@ -12,9 +12,9 @@ use crate::{
 const NO_TOKEN: (&str, &str) = ("authorization", "");
 const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 
-/// The paths of all files in a folder of `dashboard/`.
+/// The paths of all files in a folder of `src/dashboard/`.
 fn files_in(folder: &str) -> Vec<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/dashboard");
     let entries = fs::read_dir(root.join(folder)).unwrap().map(Result::unwrap);
     let paths = entries.flat_map(|entry| {
         let path = format!("{folder}/{}", entry.file_name().display());

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorate::security::Trust;
+use quorate_security::Trust;
 
 use crate::manager::{Manager, PATIENCE};
 

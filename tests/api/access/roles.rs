@@ -1,6 +1,7 @@
 //! Every call, by every role: who is let in, and who is not.
 
-use quorate::{client::types::TokenRequest, model::Role};
+use quorate_client::types::TokenRequest;
+use quorate_model::Role;
 
 use crate::manager::Manager;
 

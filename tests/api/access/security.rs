@@ -1,12 +1,10 @@
 //! Who may do what, from outside.
 
-use quorate::{
-    client::{
-        Page,
-        types::{JoinTokenRequest, TokenRequest},
-    },
-    model::{JoinRole, Role},
+use quorate_client::{
+    Page,
+    types::{JoinTokenRequest, TokenRequest},
 };
+use quorate_model::{JoinRole, Role};
 
 use crate::{manager::Manager, support::Cluster};
 
@@ -25,7 +23,7 @@ async fn every_call_but_those_of_supervisors_needs_a_token() {
     let document = http
         .send("GET", "/api/v1/openapi.json", &[("authorization", "")], "")
         .await;
-    let forged = format!("Bearer {}", quorate::security::ApiToken::generate().unwrap());
+    let forged = format!("Bearer {}", quorate_security::ApiToken::generate().unwrap());
     let mut asked = 0;
     for (path, methods) in document.json()["paths"].as_object().unwrap() {
         // A client reads the providers before it can sign in.
@@ -73,7 +71,7 @@ async fn roles_reach_as_far_as_they_say() {
         let name = format!("{role:?}").to_lowercase();
         let made = admin.create_token(&token(&name, role)).await.unwrap();
         let client = manager.client_with(&made.token);
-        let code = |result: Result<(), quorate::client::ClientError>| match result {
+        let code = |result: Result<(), quorate_client::ClientError>| match result {
             Ok(()) => true,
             Err(error) => {
                 assert_eq!(error.code(), Some("forbidden"), "{role:?}");
@@ -235,8 +233,8 @@ async fn join_tokens_name_the_cluster_and_can_be_revoked() {
         engine: false,
     };
     let made = client.create_join_token(&asked).await.unwrap();
-    let parsed: quorate::security::JoinToken = made.token.parse().unwrap();
-    let trust = quorate::security::Trust::from_pem(&manager.ca).unwrap();
+    let parsed: quorate_security::JoinToken = made.token.parse().unwrap();
+    let trust = quorate_security::Trust::from_pem(&manager.ca).unwrap();
     assert_eq!(parsed.ca(), trust.fingerprint());
     let listed = client.join_tokens(&Page::default()).await.unwrap().items;
     let one = listed

@@ -1,12 +1,10 @@
 //! Browser tokens and sign-in codes.
 
-use quorate::{
-    client::{
-        AuditFilter, Client, ClientError, Page,
-        types::{BrowserTokenRequest, NewBrowserToken, TokenRequest},
-    },
-    model::Role,
+use quorate_client::{
+    AuditFilter, Client, ClientError, Page,
+    types::{BrowserTokenRequest, NewBrowserToken, TokenRequest},
 };
+use quorate_model::Role;
 use serde_json::json;
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::{fs, net::TcpListener, os::unix::fs::PermissionsExt, process::Stdio};
 
 use nix::sys::signal::Signal;
-use quorate::client::{Client, Relay};
+use quorate_client::{Client, Relay};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,

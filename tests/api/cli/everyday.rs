@@ -278,7 +278,7 @@ fn every_verb_has_a_manual_page_with_two_examples_that_parse() {
         let examples = text.split_once("Examples:").map_or("", |(_, examples)| examples);
         assert!(examples.matches("quorate ").count() >= 2, "{}", path.display());
     }
-    for line in include_str!("../../../src/cli/cli/args/examples.txt")
+    for line in include_str!("../../../src/cli/args/examples.txt")
         .lines()
         .filter(|line| !line.is_empty())
     {

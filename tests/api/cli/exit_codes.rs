@@ -1,7 +1,7 @@
 //! The nouns of the command line and their exit codes, against a real manager.
 
 use clap::{CommandFactory, Parser};
-use quorate::cli;
+use quorate_cli as cli;
 
 use crate::manager::Manager;
 
@@ -103,7 +103,7 @@ async fn exit_codes_say_what_happened() {
     ] {
         assert_eq!(quorate(&here, line).await, code, "{line}");
     }
-    let stranger = quorate::security::ApiToken::generate().unwrap().to_string();
+    let stranger = quorate_security::ApiToken::generate().unwrap().to_string();
     assert_eq!(
         quorate(&[here[0], here[1], here[2], "--token", &stranger], "config ls").await,
         7

@@ -1,9 +1,7 @@
 //! Clients with another port, another scheme, or what belongs to another cluster.
 
-use quorate::{
-    client::{Client, ClientError},
-    security::{ApiToken, Ca},
-};
+use quorate_client::{Client, ClientError};
+use quorate_security::{ApiToken, Ca};
 
 use crate::manager::Manager;
 

@@ -1,6 +1,6 @@
 //! Networks of the real engine, through a real manager.
 
-use quorate::client::types::{ContainerView, NetworkConnect};
+use quorate_client::types::{ContainerView, NetworkConnect};
 use serde_json::json;
 
 use super::{

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate::{
-    client::{
-        Client, Page,
-        types::{ContainerView, EngineView},
-    },
-    engine::{Endpoint, EngineEvent, watch},
-    model::{ContainerState, EngineState, HealthStatus},
+use quorate_client::{
+    Client, Page,
+    types::{ContainerView, EngineView},
 };
+use quorate_engine::{Endpoint, EngineEvent, watch};
+use quorate_model::{ContainerState, EngineState, HealthStatus};
 use serde_json::json;
 use tokio::{
     sync::mpsc,

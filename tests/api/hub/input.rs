@@ -1,9 +1,7 @@
 //! What the hub's calls refuse. `messages.rs` has the cluster, with the inbox `ops` in it.
 
-use quorate::{
-    client::{Client, Page},
-    model::hub::MAX_PAYLOAD_BYTES,
-};
+use quorate_client::{Client, Page};
+use quorate_model::hub::MAX_PAYLOAD_BYTES;
 use serde_json::{Value, json};
 
 use super::messages::JSON;

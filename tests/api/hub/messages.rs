@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use quorate::{
-    client::{
-        AuditFilter, Client, EventFilter, Page,
-        types::{DeadLettersRequest, InboxRequest, MailboxView},
-    },
-    model::{
-        EventType, Name, ObjectKind,
-        hub::{
-            DeadReason, MailboxPolicy, MessageKind, MessageView, NackRequest, NewMessage, NewMessages,
-            ReceiveRequest,
-        },
+use quorate_client::{
+    AuditFilter, Client, EventFilter, Page,
+    types::{DeadLettersRequest, InboxRequest, MailboxView},
+};
+use quorate_model::{
+    EventType, Name, ObjectKind,
+    hub::{
+        DeadReason, MailboxPolicy, MessageKind, MessageView, NackRequest, NewMessage, NewMessages,
+        ReceiveRequest,
     },
 };
 use serde_json::{Value, json};

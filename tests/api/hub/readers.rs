@@ -3,12 +3,10 @@
 use std::{cell::Cell, process::Stdio, time::Duration};
 
 use futures::{StreamExt, stream};
-use quorate::{
-    client::{ClientError, HubWatch, Page, Watched, types::TokenRequest},
-    model::{
-        Role,
-        hub::{MessageView, NewMessage, NewMessages, ReceiveRequest},
-    },
+use quorate_client::{ClientError, HubWatch, Page, Watched, types::TokenRequest};
+use quorate_model::{
+    Role,
+    hub::{MessageView, NewMessage, NewMessages, ReceiveRequest},
 };
 use serde_json::Value;
 use tokio::{
@@ -38,7 +36,7 @@ async fn message(watch: &mut HubWatch) -> MessageView {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_watch_and_a_slow_one_is_dropped_with_a_last_word() {
-    quorate::machine::raise_open_files().unwrap();
+    quorate_runtime::machine::raise_open_files().unwrap();
     let mut cluster = Cluster::start(3).await;
     let (client, other) = (cluster.patient_client(0), cluster.patient_client(1));
     let watch = async |topics: &str| client.hub_watch(&topics.parse().unwrap()).await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::{Labels, Resources};
+use quorate_model::{Labels, Resources};
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 

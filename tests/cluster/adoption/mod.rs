@@ -8,11 +8,9 @@ pub mod yard;
 use std::{fs, path::Path, process::Command};
 
 use nix::sys::signal::{Signal, kill};
-use quorate::{
-    client::Condition,
-    dev::docker::{docker, docker_with, make_image},
-    model::{AgentSpec, AgentState, ContainerState},
-};
+use quorate::dev::docker::{docker, docker_with, make_image};
+use quorate_client::Condition;
+use quorate_model::{AgentSpec, AgentState, ContainerState};
 use yard::{ENABLE, SLEEP, Yard, brought, only_runner, only_runner_and_user, piped, runners, unique};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,11 @@
 //! Pools, on the real engine.
 
-use quorate::{
-    client::{
-        Condition,
-        types::{PoolState, PoolView},
-    },
-    dev::docker::docker,
-    model::{AgentState, PoolSpec},
+use quorate::dev::docker::docker;
+use quorate_client::{
+    Condition,
+    types::{PoolState, PoolView},
 };
+use quorate_model::{AgentState, PoolSpec};
 use serde_json::{Value, json};
 
 use super::yard::{SLEEP, Yard};

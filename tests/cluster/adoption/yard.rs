@@ -9,14 +9,12 @@ use std::{
 };
 
 use nix::unistd::Pid;
-use quorate::{
-    client::{
-        Client,
-        types::{ContainerView, EngineRequest},
-    },
-    dev::docker::docker,
-    model::ContainerState,
+use quorate::dev::docker::docker;
+use quorate_client::{
+    Client,
+    types::{ContainerView, EngineRequest},
 };
+use quorate_model::ContainerState;
 use tempfile::TempDir;
 
 use crate::support::{

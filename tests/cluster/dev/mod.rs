@@ -18,7 +18,9 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate::{client::Client, dev::docker, security::install_crypto};
+use quorate::dev::docker;
+use quorate_client::Client;
+use quorate_security::install_crypto;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -5,10 +5,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate::{
-    client::{AgentAction, Client, Condition},
-    model::{AgentSpec, AgentState},
-};
+use quorate_client::{AgentAction, Client, Condition};
+use quorate_model::{AgentSpec, AgentState};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},

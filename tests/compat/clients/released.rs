@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate::client::{AgentAction, Condition};
+use quorate_client::{AgentAction, Condition};
 use reqwest::{Client, Method, RequestBuilder};
 use rustls::{
     ClientConfig, RootCertStore,
@@ -186,8 +186,8 @@ async fn the_rules_of_each_release_fit_the_description() {
     let cluster = Cluster::start(1).await;
     let schemas = get(&cluster, "openapi.json").await["components"]["schemas"].take();
     let rules = [
-        include_str!("../../../src/api/api/released/0d13ebb.txt"),
-        include_str!("../../../src/api/api/released/ccbb41c.txt"),
+        include_str!("../../../src/api/released/0d13ebb.txt"),
+        include_str!("../../../src/api/released/ccbb41c.txt"),
     ];
     for line in rules.iter().flat_map(|text| text.lines()) {
         let words: Vec<_> = line.split([' ', '.']).collect();
@@ -209,7 +209,7 @@ async fn the_rules_of_each_release_fit_the_description() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_field_of_the_next_release_is_hidden_from_older_clients_and_survives_their_updates() {
     let cluster = Cluster::of(1)
-        .env(quorate::injected_bugs::PLAYS, "next")
+        .env(quorate_model::injected_bugs::PLAYS, "next")
         .start()
         .await;
     cluster.client_of_all().finalize().await.unwrap();

@@ -1,5 +1,5 @@
-//! See `quorate::api::fuzzing::api_params`.
+//! See `quorate_api::fuzzing::api_params`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::api::fuzzing::api_params(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_api::fuzzing::api_params(data));

@@ -1,5 +1,5 @@
-//! See `quorate::config::fuzzing::config_file`.
+//! See `quorate_runtime::config::fuzzing::config_file`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::config::fuzzing::config_file(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_runtime::config::fuzzing::config_file(data));

@@ -1,5 +1,5 @@
-//! See `quorate::consensus::fuzzing::log_rows`.
+//! See `quorate_consensus::fuzzing::log_rows`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::consensus::fuzzing::log_rows(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_consensus::fuzzing::log_rows(data));

@@ -1,5 +1,5 @@
-//! See `quorate::consensus::fuzzing::peer_frames`.
+//! See `quorate_consensus::fuzzing::peer_frames`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::consensus::fuzzing::peer_frames(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_consensus::fuzzing::peer_frames(data));

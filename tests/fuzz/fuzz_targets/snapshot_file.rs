@@ -1,5 +1,5 @@
-//! See `quorate::consensus::fuzzing::snapshot_file`.
+//! See `quorate_consensus::fuzzing::snapshot_file`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::consensus::fuzzing::snapshot_file(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_consensus::fuzzing::snapshot_file(data));

@@ -5,7 +5,7 @@ import re
 from harness import ROOT, until
 from harness.browser import DashboardTest, Page, expect, wait_for_view
 
-ROUTES = ROOT / "dashboard/js/routes.js"
+ROUTES = ROOT / "src/dashboard/js/routes.js"
 MANAGERS = (1, 2, 3)
 
 LOADED_FILES = "performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)"

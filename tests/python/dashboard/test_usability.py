@@ -7,7 +7,7 @@ from harness.browser import DashboardTest, Locator, Page, expect, wait_for_view
 
 from .views import agent_views, container_views, populated_views
 
-ROUTES = ROOT / "dashboard/js/routes.js"
+ROUTES = ROOT / "src/dashboard/js/routes.js"
 VIEWS = populated_views(with_docker=True)
 
 # Buttons with a text, and the items of menus, also while these are closed.

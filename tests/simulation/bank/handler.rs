@@ -6,15 +6,13 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::Consensus;
+use quorate_model::{
+    PlacementId, ProcessActivity, Revision,
     command::{AgentCommand, Command, HubOp, SleepCommand},
-    consensus::Consensus,
-    model::{
-        PlacementId, ProcessActivity, Revision,
-        hub::{
-            Commit, Fetch, HubCaller, HubError, HubResponse, Message, MissedPolicy, StateValue, TimerSpec,
-            TimerStart,
-        },
+    hub::{
+        Commit, Fetch, HubCaller, HubError, HubResponse, Message, MissedPolicy, StateValue, TimerSpec,
+        TimerStart,
     },
 };
 use rand::{Rng, rngs::StdRng};

@@ -12,18 +12,16 @@ pub mod operator;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::Consensus;
+use quorate_model::{
+    AgentId, Timestamp,
     command::{Command, HubCommand, HubOp, Outcome, Principal, Reply},
-    consensus::Consensus,
-    model::{
-        AgentId, Timestamp,
-        hub::{
-            Address, Commit, CommitResult, HubCaller, HubError, HubResponse, Key, MailboxId, Message,
-            OutgoingMessage, StateOwner, StateValue, TimerStart,
-        },
+    hub::{
+        Address, Commit, CommitResult, HubCaller, HubError, HubResponse, Key, MailboxId, Message,
+        OutgoingMessage, StateOwner, StateValue, TimerStart,
     },
-    state::State,
 };
+use quorate_state::State;
 use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 

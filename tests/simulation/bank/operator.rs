@@ -2,15 +2,13 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use crate::quorate::{
+use quorate_consensus::Consensus;
+use quorate_model::{
+    AgentSpec, Revision, TokenId,
     command::{AgentCommand, AgentEdit, ClusterCommand, Command, HubOp, Precondition},
-    consensus::Consensus,
-    model::{
-        AgentSpec, Revision, TokenId,
-        hub::{HubCaller, OutgoingMessage},
-    },
-    state::State,
+    hub::{HubCaller, OutgoingMessage},
 };
+use quorate_state::State;
 use rand::{Rng, rngs::StdRng};
 use serde_json::json;
 use tokio::time::sleep;

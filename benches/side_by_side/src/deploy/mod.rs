@@ -37,7 +37,7 @@ use crate::{
 /// # Errors
 /// A program does not start, a command fails, or an agent does not get the expected files. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "deploy", options.keep)?;
     let (machine, mut figures) = (Machine::look(dir.path())?, Vec::new());

@@ -7,10 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate::{
-    client::{Client, Condition, Page},
-    model::AgentState,
-};
+use quorate_client::{Client, Condition, Page};
+use quorate_model::AgentState;
 use serde_json::json;
 use tokio::time::sleep;
 

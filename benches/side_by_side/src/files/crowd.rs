@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
-use quorate::telemetry::SAVE_LAG;
+use quorate_runtime::telemetry::SAVE_LAG;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use quorate::client::Page;
+use quorate_client::Page;
 use rand::{RngCore, SeedableRng, rngs::SmallRng};
 
 use super::stage::{AGENT, PATIENCE, Stage};

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate::client::{Client, Page};
+use quorate_client::{Client, Page};
 use tokio::time::sleep;
 
 use super::stage::{AGENT, PATIENCE, Stage};

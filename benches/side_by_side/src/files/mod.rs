@@ -50,7 +50,7 @@ struct Run<'a> {
 /// # Errors
 /// A program does not start, a save does not arrive, or a restore is wrong. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "files", options.keep)?;
     let machine = Machine::look(dir.path())?;

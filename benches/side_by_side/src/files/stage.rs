@@ -3,7 +3,7 @@
 use std::{fs, path::PathBuf, time::Duration};
 
 use anyhow::{Result, ensure};
-use quorate::client::{Client, Condition};
+use quorate_client::{Client, Condition};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -61,7 +61,7 @@ const ROUTES: [&str; 4] = [
 /// # Errors
 /// A program does not start, or a call fails. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "gateway", options.keep)?;
     let machine = Machine::look(dir.path())?;

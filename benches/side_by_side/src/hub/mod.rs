@@ -55,7 +55,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// A program does not start or does not serve, a call is refused, or a message does not arrive.
 pub async fn run(options: &Options) -> Result<()> {
     options.check()?;
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let mut versions = vec![version];
     let mut sides = vec![Side::Quorate];

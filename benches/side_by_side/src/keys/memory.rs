@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate::telemetry;
+use quorate_runtime::telemetry;
 use tokio::time::sleep;
 
 use super::{

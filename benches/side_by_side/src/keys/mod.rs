@@ -34,7 +34,7 @@ use crate::{
 /// A program does not start, a call is rejected, or a check of the result fails. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
     options.check()?;
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "keys", options.keep)?;
     let machine = Machine::look(dir.path())?;

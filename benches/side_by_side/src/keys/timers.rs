@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate::telemetry;
+use quorate_runtime::telemetry;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 

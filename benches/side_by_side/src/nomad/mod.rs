@@ -169,7 +169,7 @@ pub async fn lose_machine(binary: &Path, dir: RunDir) -> Result<Duration> {
 /// # Errors
 /// A program does not start, or a deploy fails.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let (nomad, nomad_version) = locate(&options.nomad).await?;
     let dir = RunDir::of_this_run(&options.dir, "nomad", options.keep)?;

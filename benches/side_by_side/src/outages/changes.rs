@@ -3,10 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Result, ensure};
-use quorate::{
-    client::{AgentAction, Condition},
-    model::RolloutState,
-};
+use quorate_client::{AgentAction, Condition};
+use quorate_model::RolloutState;
 use tokio::time::sleep;
 
 use super::stage::{CHAT, MACHINES, SITE, Stage};

@@ -179,7 +179,7 @@ async fn lose_quorum(stage: &mut Stage, seconds: u32) -> Result<[Figure; 3]> {
 /// # Errors
 /// A program does not start, or an agent does not move. A missed goal is not an error.
 pub async fn run(options: &Options) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let (binary, mut version) = round::locate(options.quorate.as_deref()).await?;
     let peer = if options.without_nomad || !options.only.contains(&Row::Machine) {
         None

@@ -6,10 +6,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use quorate::{
-    client::Client,
-    model::{AgentSpec, AgentState},
-};
+use quorate_client::Client;
+use quorate_model::{AgentSpec, AgentState};
 use serde_json::{from_value, json};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::{Capabilities, HostInfo, IncarnationClaim, Labels, Resources, Sample, session::Hello};
+use quorate_model::{Capabilities, HostInfo, IncarnationClaim, Labels, Resources, Sample, session::Hello};
 
 use super::session::Failure;
 

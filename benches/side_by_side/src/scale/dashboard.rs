@@ -6,7 +6,7 @@
 use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use quorate::model::DisconnectPolicy;
+use quorate_model::DisconnectPolicy;
 use serde::{Deserialize, Serialize};
 use tokio::{process::Command, time::sleep};
 

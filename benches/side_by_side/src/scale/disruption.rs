@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::Result;
-use quorate::config::ManagerConfig;
+use quorate_runtime::config::ManagerConfig;
 use serde::Serialize;
 
 use super::{fleet::Failures, rows::failed, stage::Stage, watch};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate::config::ManagerConfig;
+use quorate_runtime::config::ManagerConfig;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use anyhow::{Result, bail};
-use quorate::model::{AgentState, ReplicaId, session::PlacementReport};
+use quorate_model::{AgentState, ReplicaId, session::PlacementReport};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
-use quorate::config::ManagerConfig;
+use quorate_runtime::config::ManagerConfig;
 use serde::Serialize;
 
 use super::agents::AgentOptions;

@@ -8,7 +8,7 @@ use std::{
     mem,
 };
 
-use quorate::model::{
+use quorate_model::{
     AgentId, AgentState, Generation, PlacementId, Revision,
     session::{Assignment, ListChanges, PlacementReport},
 };
@@ -130,7 +130,7 @@ fn report_of(assigned: &Assignment, number: u64) -> PlacementReport {
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::{PlacementRole, ReplicaId};
+    use quorate_model::{PlacementRole, ReplicaId};
 
     use super::*;
 

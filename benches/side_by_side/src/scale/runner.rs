@@ -2,14 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use quorate::{
-    model::{
-        ContainerId, IncarnationClaim, Revision,
-        session::{Assignment, FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
-    },
-    runner::pace::{PATIENCE, SAMPLE, Tour, next_heartbeat},
-    security::{self, JoinToken, KeyRequest, Leaf, Trust},
+use quorate_model::{
+    ContainerId, IncarnationClaim, Revision,
+    session::{Assignment, FromManager, FromRunner, Hello, LIST_PART, PROTOCOL},
 };
+use quorate_runner::pace::{PATIENCE, SAMPLE, Tour, next_heartbeat};
+use quorate_security::{self as security, JoinToken, KeyRequest, Leaf, Trust};
 use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, sleep, sleep_until},

@@ -5,12 +5,10 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use quorate::{
-    model::session::{FromManager, FromRunner, MAX_FRAME_BYTES, PlacementReport},
-    runner::pace::{ANSWER, DIAL, Tour, WRITE, dial_hedged},
-    security,
-    wire::{FramedReader, FramedWriter, WireError},
-};
+use quorate_model::session::{FromManager, FromRunner, MAX_FRAME_BYTES, PlacementReport};
+use quorate_runner::pace::{ANSWER, DIAL, Tour, WRITE, dial_hedged};
+use quorate_runtime::wire::{FramedReader, FramedWriter, WireError};
+use quorate_security as security;
 use rustls::ClientConfig;
 use tokio::{
     io::{ReadHalf, WriteHalf, split},

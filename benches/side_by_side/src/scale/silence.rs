@@ -3,11 +3,9 @@
 use std::{collections::HashMap, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use quorate::{
-    client::{Client, types::ContainerView},
-    config::ManagerConfig,
-    model::{ContainerId, ContainerState},
-};
+use quorate_client::{Client, types::ContainerView};
+use quorate_model::{ContainerId, ContainerState};
+use quorate_runtime::config::ManagerConfig;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
@@ -158,7 +156,7 @@ async fn all_ready(client: &Client, all: usize) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::model::Resources;
+    use quorate_model::Resources;
 
     use super::*;
 

@@ -3,10 +3,8 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use quorate::{
-    client::Client,
-    security::{self, Trust},
-};
+use quorate_client::Client;
+use quorate_security::{self as security, Trust};
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -3,10 +3,8 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result};
-use quorate::{
-    client::{Client, Page, types::ContainerView},
-    telemetry,
-};
+use quorate_client::{Client, Page, types::ContainerView};
+use quorate_runtime::telemetry;
 use serde::Serialize;
 use tokio::time::Instant;
 

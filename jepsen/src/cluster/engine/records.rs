@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate::client::types::{ContainerView, EngineRequest, EngineView};
-use quorate::client::{Condition, Page};
-use quorate::model::{ContainerState, EngineState};
+use quorate_client::types::{ContainerView, EngineRequest, EngineView};
+use quorate_client::{Condition, Page};
+use quorate_model::{ContainerState, EngineState};
 use tokio::time::{Instant, sleep};
 
 use super::containers::TURN;

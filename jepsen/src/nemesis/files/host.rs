@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use futures::future::{join_all, try_join_all};
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use rand::Rng;
 use serde_json::json;
 use tokio::task::spawn_blocking;

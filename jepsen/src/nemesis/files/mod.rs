@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use async_trait::async_trait;
-use quorate::client::Page;
-use quorate::model::Timestamp;
+use quorate_client::Page;
+use quorate_model::Timestamp;
 use rand::Rng;
 use serde_json::json;
 use tokio::time::sleep;

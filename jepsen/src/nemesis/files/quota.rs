@@ -1,7 +1,7 @@
 //! The checkpoints of an agent that never runs use up `blobs.quota`, so that saves are rejected.
 
 use anyhow::{Result, bail};
-use quorate::client::{Client, Condition, Page};
+use quorate_client::{Client, Condition, Page};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

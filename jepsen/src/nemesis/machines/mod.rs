@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use quorate::client::Condition;
-use quorate::model::{AgentSpec, AgentState, ContainerState};
+use quorate_client::Condition;
+use quorate_model::{AgentSpec, AgentState, ContainerState};
 use rand::seq::SliceRandom;
 use serde_json::json;
 use tokio::task::spawn_blocking;

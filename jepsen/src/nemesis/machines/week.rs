@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use quorate::model::{ContainerId, ContainerState};
+use quorate_model::{ContainerId, ContainerState};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use futures::future::join_all;
-use quorate::model::AgentState;
+use quorate_model::AgentState;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -139,7 +139,7 @@ async fn read_status(client: &mut WorkloadClient, agent: &str) -> Option<bool> {
 }
 
 async fn serve(ctx: &WorkloadContext, scrapes: &Mutex<Vec<Scrape>>) -> Result<()> {
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let managers = Arc::new(managers(&ctx.endpoints)?);
     let api = &managers.first().context("there is no manager")?.api;
     let mut agents = AGENTS.to_vec();

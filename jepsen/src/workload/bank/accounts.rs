@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate::client::types::KeyView;
-use quorate::client::{Client, ClientError, Condition, KeyFilter, Page};
-use quorate::model::hub::StateOwner;
+use quorate_client::types::KeyView;
+use quorate_client::{Client, ClientError, Condition, KeyFilter, Page};
+use quorate_model::hub::StateOwner;
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::sync::OnceCell;
 use tokio::time::sleep;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate::client::{Client, ClientError, Condition};
-use quorate::model::hub::{Address, NewMessage};
+use quorate_client::{Client, ClientError, Condition};
+use quorate_model::hub::{Address, NewMessage};
 use rand::Rng;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -4,9 +4,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::client::types::{MigrateRequest, ReplicaView};
-use quorate::client::{AgentAction, Client, ClientError, Condition, Page};
-use quorate::model::{AgentState, ContainerState, MigrationStep};
+use quorate_client::types::{MigrateRequest, ReplicaView};
+use quorate_client::{AgentAction, Client, ClientError, Condition, Page};
+use quorate_model::{AgentState, ContainerState, MigrationStep};
 use rand::Rng;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};

@@ -18,9 +18,9 @@ use std::time::Duration;
 use anyhow::Result;
 use async_trait::async_trait;
 use futures::future::try_join_all;
-use quorate::client::{Client, ClientError, Condition};
-use quorate::model::digest::Digest;
-use quorate::model::{AgentState, BundleId, Desired};
+use quorate_client::{Client, ClientError, Condition};
+use quorate_model::digest::Digest;
+use quorate_model::{AgentState, BundleId, Desired};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate::archive::{Kind, unpack};
-use quorate::client::types::MigrateRequest;
-use quorate::client::{AgentAction, ClientError, Condition, Page, UploadError};
-use quorate::model::{AgentState, error_chain};
+use quorate_archive::{Kind, unpack};
+use quorate_client::types::MigrateRequest;
+use quorate_client::{AgentAction, ClientError, Condition, Page, UploadError};
+use quorate_model::{AgentState, error_chain};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use quorate::archive::{Attributes, Packer, compress};
-use quorate::model::{AgentSpec, Blob, MAX_BUNDLE_BYTES, digest};
+use quorate_archive::{Attributes, Packer, compress};
+use quorate_model::{AgentSpec, Blob, MAX_BUNDLE_BYTES, digest};
 use serde_json::json;
 
 use crate::checker::bundles::Release;

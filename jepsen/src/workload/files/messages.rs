@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use quorate::client::{Client, ClientError, Page};
-use quorate::model::Name;
-use quorate::model::hub::{Address, NewMessage};
+use quorate_client::{Client, ClientError, Page};
+use quorate_model::Name;
+use quorate_model::hub::{Address, NewMessage};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use futures::future::join_all;
-use quorate::model::AgentSpec;
+use quorate_model::AgentSpec;
 use serde_json::json;
 
 use self::visitor::Visitor;
@@ -148,7 +148,7 @@ async fn deploy_project(ctx: &WorkloadContext, agent: &str, sync: bool) -> Resul
 
 async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access> {
     let sync = workload == SYNC_NAME;
-    quorate::security::install_crypto();
+    quorate_security::install_crypto();
     let program = ctx.agent_files.lives.join("guestbook.py");
     fs::write(&program, PROGRAM)?;
     let managers = Arc::new(managers(&ctx.endpoints)?);

@@ -6,8 +6,8 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use quorate::client::types::MigrateRequest;
-use quorate::model::Timestamp;
+use quorate_client::types::MigrateRequest;
+use quorate_model::Timestamp;
 use rand::Rng;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};

@@ -7,9 +7,9 @@ use rand::Rng;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use quorate::client::{AgentAction, Condition};
-use quorate::model::hub::MAX_INLINE_BYTES;
-use quorate::model::{AgentSpec, AgentState};
+use quorate_client::{AgentAction, Condition};
+use quorate_model::hub::MAX_INLINE_BYTES;
+use quorate_model::{AgentSpec, AgentState};
 
 use super::inbox::Inbox;
 use super::{Actor, call, message};

@@ -3,10 +3,10 @@
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use quorate::client::types::{InboxRequest, MailboxView};
-use quorate::client::{Client, ClientError, Page};
-use quorate::model::Name;
-use quorate::model::hub::{Address, MailboxPolicy, MessageView, ReceiveRequest, ReceivedMessages};
+use quorate_client::types::{InboxRequest, MailboxView};
+use quorate_client::{Client, ClientError, Page};
+use quorate_model::Name;
+use quorate_model::hub::{Address, MailboxPolicy, MessageView, ReceiveRequest, ReceivedMessages};
 
 use super::backlog::large_payload;
 use super::call;

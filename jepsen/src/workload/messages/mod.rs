@@ -18,8 +18,8 @@ use futures::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use quorate::client::ClientError;
-use quorate::model::hub::{Address, NewMessage};
+use quorate_client::ClientError;
+use quorate_model::hub::{Address, NewMessage};
 
 use self::backlog::{DelayedSender, Restarter};
 use self::inbox::Inbox;

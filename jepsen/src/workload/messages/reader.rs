@@ -10,7 +10,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use serde_json::json;
 
-use quorate::model::hub::{MessageView, NackRequest};
+use quorate_model::hub::{MessageView, NackRequest};
 
 use super::inbox::{Inbox, id_of};
 use super::{Actor, call};

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rand::Rng;
 use serde_json::json;
 
-use quorate::model::hub::{Address, MessageView, NewMessage};
+use quorate_model::hub::{Address, MessageView, NewMessage};
 
 use super::inbox::{Inbox, id_of};
 use super::{Actor, call, message};

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rand::Rng;
 use serde_json::json;
 
-use quorate::model::hub::Address;
+use quorate_model::hub::Address;
 
 use super::{Actor, call, message};
 use crate::workload::client::{Ask, WorkloadClient};

@@ -5,9 +5,9 @@ use std::path::Path;
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use quorate::client::types::AgentView;
-use quorate::client::{AgentAction, Client, ClientError, Condition};
-use quorate::model::{AgentSpec, AgentState, RolloutState};
+use quorate_client::types::AgentView;
+use quorate_client::{AgentAction, Client, ClientError, Condition};
+use quorate_model::{AgentSpec, AgentState, RolloutState};
 
 use crate::checker::rollouts::{Change, Injected, View};
 use crate::history::Notes;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use quorate::client::{Client, ClientError};
+use quorate_client::{Client, ClientError};
 
 use super::calls::failed;
 use super::changes::ROLES;

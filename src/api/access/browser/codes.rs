@@ -13,8 +13,8 @@ use subtle::ConstantTimeEq;
 use tokio::time::Instant;
 
 use crate::{
+    App,
     admission::SourceRates,
-    api::App,
     http::{Code, PeerAddress, Problem},
     model::TokenId,
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId, RequestError},
@@ -95,7 +95,7 @@ impl OpenCodes {
 }
 
 /// Creates and redeems sign-in codes.
-pub(in crate::api) struct SignInCodes {
+pub(crate) struct SignInCodes {
     open: Arc<OpenCodes>,
     peers: Peers,
     attempts: SourceRates,

@@ -10,7 +10,7 @@ use axum::{
 };
 
 use super::is_own_api;
-use crate::api::App;
+use crate::App;
 
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
 const REQUEST_HEADERS: &str =
@@ -22,7 +22,7 @@ const EXPOSED_HEADERS: &str = "content-disposition, date, etag, idempotency-repl
 const PREFLIGHT_SECONDS: &str = "7200";
 
 /// The `Origin` of a request from a page that one of the managers served.
-pub(in crate::api) struct AllowedOrigin(HeaderValue);
+pub(crate) struct AllowedOrigin(HeaderValue);
 
 impl AllowedOrigin {
     /// Costs one header lookup for a request that does not come from a browser.

@@ -3,16 +3,16 @@
 //! No cookie carries authority, because agents' responses come from the same origin through the proxy. A page sends a
 //! short-lived browser token in a header instead.
 
-pub(in crate::api) mod codes;
-pub(in crate::api) mod cors;
-pub(in crate::api) mod sign_in;
-pub(in crate::api) mod subprotocol;
+pub(crate) mod codes;
+pub(crate) mod cors;
+pub(crate) mod sign_in;
+pub(crate) mod subprotocol;
 
-use crate::api::App;
+use crate::App;
 
 impl App {
     /// Returns the origin of each manager's API, spelled as browsers spell it.
-    pub(in crate::api) fn manager_origins(&self) -> Vec<String> {
+    pub(crate) fn manager_origins(&self) -> Vec<String> {
         let managers = self.consensus().status().managers.into_values();
         managers
             .map(|manager| origin(self.0.is_secure, &manager.info.api))

@@ -12,14 +12,12 @@ use axum::{
 
 use super::codes::CODE_LIFETIME;
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::{Caller, clock},
-        request::context::{RequestContext, json},
-    },
+    App, Routes,
+    access::auth::{Caller, clock},
     api_types::{BrowserTokenRequest, Identity, NewBrowserToken, NewSignInCode, RedeemRequest},
     http::{Code, Problem, body, params::Params, quota::Quota},
     model::{Role, Timestamp, TokenId},
+    request::context::{RequestContext, json},
     security::{Action, BrowserToken, Validity},
 };
 
@@ -32,7 +30,7 @@ const RENEWABLE_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The largest body of a request to redeem a code, which is read without a token.
 const MAX_REDEEM_BYTES: usize = 1024;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: identity, create_token, create_code, redeem)
 }
 

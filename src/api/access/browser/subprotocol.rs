@@ -18,7 +18,7 @@ const PREFIX: &str = "quorate.bearer.";
 
 /// Removes tokens from the offered subprotocols, so that the proxy never forwards one. On the exec routes the token becomes the
 /// request's `Authorization`, unless it has one.
-pub(in crate::api) fn take_token(request: &mut Request) {
+pub(crate) fn take_token(request: &mut Request) {
     if !request.headers().contains_key(SEC_WEBSOCKET_PROTOCOL) {
         return;
     }

@@ -14,22 +14,19 @@ use axum::{
     response::Response,
 };
 
-pub(in crate::api) use self::recorder::{ActivityRecorder, LongPoll};
+pub(crate) use self::recorder::{ActivityRecorder, LongPoll};
 use self::{
     history::{STEP, STEPS, step_of},
     recorder::HistoryRequest,
 };
 use crate::{
-    api::{App, Routes, access::auth::clock, containers::stats::past, request::context::json},
-    api_types::ClusterActivity,
-    http::Problem,
-    model::Timestamp,
-    security::Action,
+    App, Routes, access::auth::clock, api_types::ClusterActivity, containers::stats::past, http::Problem,
+    model::Timestamp, request::context::json, security::Action,
 };
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: activity)
 }
 
@@ -45,7 +42,7 @@ pub(in crate::api) fn routes(routes: Routes) -> Routes {
         (status = 200, body = ClusterActivity),
         (status = 409, description = "`ahead`: `since` is in the future"),
     ))]
-pub(in crate::api) async fn activity(State(app): State<App>, request: Request) -> Result<Response, Problem> {
+pub(crate) async fn activity(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit(request, Action::Read).await?;
     let since = call
         .params(&["since"])?

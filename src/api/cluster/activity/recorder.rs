@@ -16,23 +16,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::history::{DurableTotals, History, STEP, Step, start_of, step_of};
 use crate::{
-    api::{Deps, access::auth::clock},
+    Deps,
+    access::auth::clock,
     consensus::Consensus,
     http::Lasting,
-    hub::Hub,
     model::Timestamp,
     peers::{ConnectionKind, PeerRequest, QuestionId},
     state::State,
     task::spawn_boxed,
     telemetry::latency::LatencyRecorder,
 };
+use quorate_manager::hub::Hub;
 
 /// The pause between attempts to catch up with the log after a start.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A response extension for requests that wait on purpose. Their duration is not recorded as latency.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::api) struct LongPoll;
+pub(crate) struct LongPoll;
 
 /// Requests a manager's history.
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,7 +51,7 @@ impl PeerRequest for HistoryRequest {
 
 /// This manager's counters and history.
 #[derive(Debug)]
-pub(in crate::api) struct ActivityRecorder {
+pub(crate) struct ActivityRecorder {
     latencies: LatencyRecorder,
     untimed: AtomicU64,
     server_errors: AtomicU64,

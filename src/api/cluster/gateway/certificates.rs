@@ -9,18 +9,16 @@ use axum::{
 };
 
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, Keyed, Paged},
-        request::{
-            context::json,
-            freshness::{LIST, READ},
-        },
-    },
+    App, Routes,
     api_types::{Changed, GatewayCertificate, List},
     command::{ClusterCommand, Command},
     http::{Code, Problem, params::Paging, precondition},
     model::{CertificateState, GatewayHosts, HostName, MAX_CERTIFICATES, Name, Timestamp},
+    openapi::parameters::{Fresh, Keyed, Paged},
+    request::{
+        context::json,
+        freshness::{LIST, READ},
+    },
     security::Action,
     state,
 };

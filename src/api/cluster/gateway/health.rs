@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::certificates;
 use crate::{
-    api::App,
+    App,
     api_types::{Check, GatewayProblem},
     model::{CertificateState, ManagerId},
     peers::{PeerRequest, QuestionId},
@@ -48,7 +48,7 @@ pub(super) async fn problems(app: &App, managers: Vec<ManagerId>) -> Vec<Gateway
 }
 
 /// The lines of `cluster health`. A failed renewal is only a warning while the old certificate is valid.
-pub(in crate::api) async fn gateway_checks(app: &App, state: &State, managers: Vec<ManagerId>) -> Vec<Check> {
+pub(crate) async fn gateway_checks(app: &App, state: &State, managers: Vec<ManagerId>) -> Vec<Check> {
     let check = |name: &str, healthy, warning, detail| Check {
         name: name.to_owned(),
         healthy,

@@ -19,17 +19,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::health::ProblemsRequest;
-pub(in crate::api) use self::health::gateway_checks;
+pub(crate) use self::health::gateway_checks;
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Expecting, Fresh, InNamespace, Keyed, Paged},
-        request::{
-            context::json,
-            freshness::{NAMESPACED_LIST, READ},
-            resource::named,
-        },
-    },
+    App, Routes,
     api_types::{Changed, ExposedAgent, GatewayCalls, GatewayListener, GatewayView, List, mark_admin_advice},
     command::{ClusterCommand, Command},
     gateway::{Counts, Listening, MINUTES, Traffic},
@@ -38,7 +30,13 @@ use crate::{
         Agent, AgentId, GatewayAddress, GatewayPolicy, HostName, MAX_GATEWAY_PATTERNS, ManagerId, Name,
         Timestamp,
     },
+    openapi::parameters::{Expecting, Fresh, InNamespace, Keyed, Paged},
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
+    request::{
+        context::json,
+        freshness::{NAMESPACED_LIST, READ},
+        resource::named,
+    },
     security::Action,
     state,
 };
@@ -46,7 +44,7 @@ use crate::{
 const AGENTS: &str = "/api/v1/gateway/agents/";
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     let routes = certificates::routes(routes);
     routes!(routes: get, set_policy, list_agents, get_agent)
 }
@@ -91,7 +89,7 @@ impl PeerRequest for RefusalsRequest {
 
 impl GatewayStatus {
     /// Starts responding to the other managers.
-    pub(in crate::api) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
+    pub(crate) fn answer_peers(self, peers: &Peers) -> Arc<Self> {
         let status = Arc::new(self);
         peers.answer(
             ConnectionKind::FORWARD,

@@ -2,13 +2,12 @@
 
 use super::Problems;
 use crate::{
-    api::{
-        agents::reasons::Reasons,
-        cluster::health::{MAX_LISTED, lines},
-    },
-    api_types::{Check, ReplicaView},
+    agents::reasons::Reasons,
+    api_types::Check,
+    cluster::health::{MAX_LISTED, lines},
     model::{Container, ContainerState, ReplicaId, text::without_output},
     state::State,
+    views,
 };
 
 /// `scheduled` is the number of active schedules.
@@ -20,7 +19,7 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
             agent: *id,
             ordinal: outage.first,
         })?;
-        let mut replica = ReplicaView::new(status, state);
+        let mut replica = views::replica(status, state);
         // Viewers may read health, but not the output of agents.
         replica.reason = without_output(&replica.reason);
         let reason = reasons.of_agent(agent, &mut replica);
@@ -72,7 +71,7 @@ fn listed(
 }
 
 /// If a container is ready and its disk is full, a clause whose subject is the container.
-pub(in crate::api::cluster) fn describe_full_disk(container: &Container) -> Option<String> {
+pub(in crate::cluster) fn describe_full_disk(container: &Container) -> Option<String> {
     let host = container.assessment.as_ref()?;
     (container.state == ContainerState::Ready && host.is_disk_full()).then(|| {
         format!(

@@ -28,7 +28,7 @@ use self::{
     services::{Outage, Services},
 };
 use crate::{
-    api::{Deps, PeerQueries},
+    Deps, PeerQueries,
     api_types::Check,
     consensus::Consensus,
     model::{AgentId, ContainerId, EngineState, PoolId, Timestamp},
@@ -64,7 +64,7 @@ impl Problems {
 
 /// The result of one refresh.
 #[derive(Debug, Default)]
-pub(in crate::api) struct Report {
+pub(crate) struct Report {
     pub(super) problems: Problems,
     pub(super) checks: Vec<Check>,
     /// The gauges in the text format of Prometheus.
@@ -113,7 +113,7 @@ impl Tracker {
 }
 
 /// Keeps a manager's [`Report`] up to date.
-pub(in crate::api) struct Monitor {
+pub(crate) struct Monitor {
     consensus: Consensus,
     local: Arc<dyn PeerQueries>,
     grace: Duration,
@@ -123,7 +123,7 @@ pub(in crate::api) struct Monitor {
 
 impl Monitor {
     /// Refreshes the report in the background until the manager stops.
-    pub(in crate::api) fn start(deps: &Deps, stopping: CancellationToken) -> Arc<Self> {
+    pub(crate) fn start(deps: &Deps, stopping: CancellationToken) -> Arc<Self> {
         let monitor = Arc::new(Self {
             consensus: deps.consensus.clone(),
             local: deps.peer_queries.clone(),
@@ -147,7 +147,7 @@ impl Monitor {
     }
 
     /// The report of the last refresh.
-    pub(in crate::api) fn latest(&self) -> Arc<Report> {
+    pub(crate) fn latest(&self) -> Arc<Report> {
         self.latest.load_full()
     }
 

@@ -12,7 +12,7 @@ use crate::{
 
 /// Why a schedule misses its runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api::cluster) enum Miss {
+pub(in crate::cluster) enum Miss {
     /// The current run has no container.
     Unplaced,
     /// A run was skipped, and none has started or ended since.
@@ -25,14 +25,14 @@ pub(in crate::api::cluster) enum Miss {
 
 /// What is wrong with a schedule.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::api::cluster) struct ScheduleProblem {
+pub(in crate::cluster) struct ScheduleProblem {
     pub has_failed: bool,
     pub miss: Option<Miss>,
 }
 
 impl ScheduleProblem {
     /// A clause whose subject is the agent, with the next step.
-    pub(in crate::api::cluster) fn describe(self, agent: &Agent) -> String {
+    pub(in crate::cluster) fn describe(self, agent: &Agent) -> String {
         let name = &agent.spec.name;
         let logs = format!("`quorate agent logs {name}` shows its output");
         match self.miss {

@@ -20,7 +20,7 @@ const UNSTABLE_FOR: Duration = Duration::from_secs(300);
 
 /// A service that has lacked replicas for the grace period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api::cluster) struct Outage {
+pub(in crate::cluster) struct Outage {
     pub ready: usize,
     pub missing: usize,
     /// The ordinal of the first missing replica.
@@ -31,7 +31,7 @@ pub(in crate::api::cluster) struct Outage {
 
 impl Outage {
     /// A clause whose subject is the agent.
-    pub(in crate::api::cluster) fn describe(self) -> String {
+    pub(in crate::cluster) fn describe(self) -> String {
         let lack = match self.ready {
             0 => "has no ready replica".to_owned(),
             ready => format!("has only {ready} of {} replicas ready", ready + self.missing),

@@ -13,19 +13,19 @@ use crate::http::{
 };
 
 /// The maximum length of `q`, in characters.
-pub(in crate::api) const MAX_TEXT: usize = 128;
+pub(crate) const MAX_TEXT: usize = 128;
 
 /// The largest `offset`.
-pub(in crate::api) const MAX_OFFSET: usize = u32::MAX as usize;
+pub(crate) const MAX_OFFSET: usize = u32::MAX as usize;
 
 /// The parameter `q`: text to look for, ignoring ASCII case. Empty text matches everything.
 #[derive(Debug, Clone, Default)]
-pub(in crate::api) struct TextFilter(String);
+pub(crate) struct TextFilter(String);
 
 impl TextFilter {
     /// # Errors
     /// `invalid_parameter` if the text is too long.
-    pub(in crate::api) fn of(params: &Params) -> Result<Self, Problem> {
+    pub(crate) fn of(params: &Params) -> Result<Self, Problem> {
         let text = params.get("q").unwrap_or_default();
         if text.chars().count() > MAX_TEXT {
             return Err(refused(format!(
@@ -35,7 +35,7 @@ impl TextFilter {
         Ok(Self(text.trim().to_ascii_lowercase()))
     }
 
-    pub(in crate::api) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -45,7 +45,7 @@ impl TextFilter {
     }
 
     /// Whether `text` contains the filter's text.
-    pub(in crate::api) fn is_in(&self, text: &str) -> bool {
+    pub(crate) fn is_in(&self, text: &str) -> bool {
         if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return text.to_ascii_lowercase().contains(self.as_str());
         }
@@ -61,7 +61,7 @@ impl TextFilter {
 
 /// A parameter that lists accepted enum values, separated by commas. If it is absent, all values are accepted.
 #[derive(Debug, Clone)]
-pub(in crate::api) struct AnyOf<T>(Vec<T>);
+pub(crate) struct AnyOf<T>(Vec<T>);
 
 impl<T> Default for AnyOf<T> {
     fn default() -> Self {
@@ -72,7 +72,7 @@ impl<T> Default for AnyOf<T> {
 impl<T: DeserializeOwned + PartialEq> AnyOf<T> {
     /// # Errors
     /// `invalid_parameter`, with the valid values.
-    pub(in crate::api) fn of(params: &Params, name: &str) -> Result<Self, Problem> {
+    pub(crate) fn of(params: &Params, name: &str) -> Result<Self, Problem> {
         let mut values = Vec::new();
         for word in params.get(name).into_iter().flat_map(|list| list.split(',')) {
             // The error quotes the word.
@@ -88,7 +88,7 @@ impl<T: DeserializeOwned + PartialEq> AnyOf<T> {
         Ok(Self(values))
     }
 
-    pub(in crate::api) fn accepts(&self, value: &T) -> bool {
+    pub(crate) fn accepts(&self, value: &T) -> bool {
         self.0.is_empty() || self.0.contains(value)
     }
 }

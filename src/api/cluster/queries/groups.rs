@@ -16,21 +16,19 @@ use super::{
     tables::containers::engine_name,
 };
 use crate::{
-    api::{
-        App, Routes,
-        cluster::topology::{Links, agent_node, poll_neighbours, polled_status},
-        openapi::parameters::{Fresh, Offset},
-    },
-    api_types::{ContainerGroup, EngineLink, GroupMember, GroupMigration, GroupedTopology, MigrationView},
+    App, Routes,
+    api_types::{ContainerGroup, EngineLink, GroupMember, GroupMigration, GroupedTopology},
+    cluster::topology::{Links, agent_node, poll_neighbours, polled_status},
     consensus::Status,
     http::Problem,
     model::{
         AgentState, Container, ContainerId, ContainerState, Labels, ManagerId, Neighbours, PlacementRole,
         RoundTrip,
     },
+    openapi::parameters::{Fresh, Offset},
     peers::PeerResponses,
     security::Action,
-    state,
+    state, views,
 };
 
 const PARAMETERS: &[&str] = &[
@@ -335,7 +333,7 @@ impl<'a> Map<'a> {
             key.unwrap_or_default().into_owned()
         };
         let moving = self.state.moving().map(|one| {
-            let mut migration = MigrationView::new(one, self.state);
+            let mut migration = views::migration(one, self.state);
             migration.reason = self.query.output.filter(&migration.reason);
             GroupMigration {
                 migration,

@@ -7,13 +7,13 @@
 mod attention;
 mod capacity;
 mod digests;
-pub(in crate::api) mod filters;
+pub(crate) mod filters;
 mod groups;
 mod ranking;
 mod reasons;
 mod search;
 mod summary;
-pub(in crate::api) mod tables;
+pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -25,8 +25,9 @@ use tokio::sync::Semaphore;
 
 use self::{digests::Digests, groups::NeighbourCache};
 use crate::{
-    api::{Routes, request::read::View},
+    Routes,
     http::{Code, Problem},
+    request::read::View,
     state::State,
     task::run_blocking,
 };
@@ -34,12 +35,12 @@ use crate::{
 /// The number of scans that a manager runs at once. Others wait in order of arrival.
 const CONCURRENT_SCANS: usize = 2;
 
-pub(in crate::api) fn routes(routes: Routes) -> Routes {
+pub(crate) fn routes(routes: Routes) -> Routes {
     groups::routes(search::routes(tables::routes(summary::routes(routes))))
 }
 
 /// Runs long reads of the state off the async workers, and holds their caches.
-pub(in crate::api) struct Scanner {
+pub(crate) struct Scanner {
     permits: Arc<Semaphore>,
     digests: Arc<Mutex<Digests>>,
     neighbours: NeighbourCache,
@@ -60,7 +61,7 @@ impl Scanner {
     ///
     /// # Errors
     /// `internal` if it panics.
-    pub(in crate::api) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         scan: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {

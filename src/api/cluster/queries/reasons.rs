@@ -2,11 +2,13 @@
 
 use super::digests::AgentDigest;
 use crate::{
-    api::{agents::reasons::Reasons, request::context::RequestContext},
+    agents::reasons::Reasons,
     api_types::ReplicaView,
     model::{Agent, text::without_output},
+    request::context::RequestContext,
     security::Action,
     state::{ReplicaStatus, State},
+    views,
 };
 
 /// Whether a caller may see the process output that reasons quote.
@@ -68,7 +70,7 @@ impl<'a> Explainer<'a> {
     }
 
     fn view(&self, status: ReplicaStatus) -> ReplicaView {
-        let mut view = ReplicaView::new(status, self.state);
+        let mut view = views::replica(status, self.state);
         view.reason = self.output.filter(&view.reason);
         view
     }

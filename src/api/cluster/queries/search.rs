@@ -13,16 +13,14 @@ use super::{
     ranking::{Window, json_name},
 };
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, InNamespace, SearchKinds},
-    },
-    api_types::{PoolView, SearchKind, SearchMatch, SearchResults},
+    App, Routes,
+    api_types::{SearchKind, SearchMatch, SearchResults},
     consensus::Status,
     http::{Problem, params::refused},
     model::{Container, Engine, ManagerId, Migration, Name, Pool, Scope, Token, hub::MailboxId},
+    openapi::parameters::{Fresh, InNamespace, SearchKinds},
     security::Action,
-    state,
+    state, views,
 };
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -248,7 +246,7 @@ impl<'a> Object<'a> {
                 Self::Agent(digest) => Some(json_name(digest.state)),
                 Self::Container(container) => Some(json_name(container.state)),
                 Self::Engine(engine) => Some(json_name(engine.state)),
-                Self::Pool(pool) => Some(json_name(PoolView::new(pool, state).state)),
+                Self::Pool(pool) => Some(json_name(views::pool(pool, state).state)),
                 Self::Migration(migration) => Some(json_name(migration.step)),
                 Self::Named(..) | Self::Manager(..) | Self::Token(_) => None,
             },

@@ -14,16 +14,14 @@ use super::{
     reasons::Output,
 };
 use crate::{
-    api::{
-        App, Routes,
-        openapi::parameters::{Fresh, InNamespace},
-        request::resource::Resource,
-    },
-    api_types::{Attention, ClusterSummary, HubStats, InProgress, PoolView, mark_admin_advice},
+    App, Routes,
+    api_types::{Attention, ClusterSummary, InProgress, mark_admin_advice},
     http::Problem,
     model::{Container, ContainerState, Resources, Scope},
+    openapi::parameters::{Fresh, InNamespace},
+    request::resource::Resource,
     security::Action,
-    state,
+    state, views,
 };
 
 /// The number of objects that are named for each kind of operation in progress.
@@ -89,14 +87,14 @@ fn summarize(state: &state::State, scope: &Scope, digests: &Digests, attention: 
         agents: Tally::from_iter(digests.agents_in(state, scope).map(|digest| digest.state)).counts(),
         replicas: replicas.counts(),
         engines: Tally::from_iter(engines.map(|engine| engine.state)).counts(),
-        pools: Tally::from_iter(pools.map(|pool| PoolView::new(pool, state).state)).counts(),
+        pools: Tally::from_iter(pools.map(|pool| views::pool(pool, state).state)).counts(),
         capacity,
         allocated,
         rollouts: in_progress(rolling, |agent| agent.spec.name.to_string()),
         migrations: in_progress(moving, |one| format!("{}/{}", one.agent, one.replica.ordinal)),
         drains: in_progress(drains, |container| container.name.to_string()),
         rebalancing: is_whole && state.rebalance().is_some(),
-        hub: HubStats::within(state, scope),
+        hub: views::hub_stats_within(state, scope),
         attention,
     }
 }

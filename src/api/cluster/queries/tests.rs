@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use super::{attention::attention, digests::Digests, reasons::Output};
 use crate::{
-    api::cluster::monitor::Problems,
-    api_types::{AgentView, AttentionType, Severity},
+    api_types::{AttentionType, Severity},
+    cluster::monitor::Problems,
     command::{
         AgentCommand, AgentEdit, ClusterCommand, Command, HubCommand, HubOp, PoolCommand, PoolStep,
         Precondition,
@@ -19,6 +19,7 @@ use crate::{
         State, UNSCHEDULABLE_AFTER,
         fixture::{StateFixture, replica, spec},
     },
+    views,
 };
 
 fn digests_of(state: &State) -> Digests {
@@ -53,7 +54,7 @@ fn updated_digests_equal_fresh_ones_and_agree_with_the_full_views() {
         assert!(digests.agents().eq(digests_of(state).agents()));
         assert_eq!(digests.agents().count(), state.counts().agents);
         for digest in digests.agents() {
-            let view = AgentView::new(&digest.agent, state);
+            let view = views::agent(&digest.agent, state);
             assert_eq!(
                 (digest.state, digest.ready, digest.updated),
                 (view.state, view.counts.running, view.counts.updated)

@@ -25,7 +25,7 @@ const MAX_RUNS: usize = 4000;
 const PIECE: usize = 64;
 
 /// The nearest size that the emulator supports.
-pub(in crate::api::streams) fn supported(size: TerminalSize) -> TerminalSize {
+pub(in crate::streams) fn supported(size: TerminalSize) -> TerminalSize {
     TerminalSize {
         rows: size.rows.clamp(1, MAX_ROWS),
         columns: size.columns.clamp(MIN_COLUMNS, MAX_COLUMNS),

@@ -40,7 +40,7 @@ pub(super) type RequestedSize = watch::Receiver<Option<TerminalSize>>;
 
 /// Shares half a core among the screens of a manager, in order of arrival. It holds the earliest start of the next turn.
 #[derive(Debug)]
-pub(in crate::api) struct ScreenScheduler(Arc<Mutex<Instant>>);
+pub(crate) struct ScreenScheduler(Arc<Mutex<Instant>>);
 
 impl Default for ScreenScheduler {
     fn default() -> Self {

@@ -18,10 +18,8 @@ use tokio::{
 
 use super::issuer::{field, request, send};
 use crate::{
-    cli::{
-        CliError,
-        access::dashboard::{openers, start},
-    },
+    CliError,
+    access::dashboard::{openers, start},
     client::types::SsoProvider,
     model::{
         IssuerMetadata, issuer_url,

@@ -10,8 +10,8 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
+    CliError,
     backoff::retry_after,
-    cli::CliError,
     dns,
     model::{IssuerMetadata, error_chain, issuer_url, text::sanitize},
     security::{install_crypto, public_client},

@@ -2,7 +2,7 @@
 
 mod browser;
 mod issuer;
-pub(in crate::cli) mod sign_in;
+pub(crate) mod sign_in;
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -10,16 +10,14 @@ use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
 use super::namespace::joined;
 use crate::{
-    cli::{
-        CliError, Context,
-        args::{
-            confirm::ConfirmArgs,
-            listing::{Labelled, Listing},
-        },
-        output::{Row, or_dash, word},
+    CliError, Context,
+    args::{
+        confirm::ConfirmArgs,
+        listing::{Labelled, Listing},
     },
     client::{Condition, Page, types::SsoRuleView},
     model::{Name, NamePattern, NamespaceName, Role, SsoRuleSpec},
+    output::{Row, or_dash, word},
     terminal::{input, units::lifetime},
 };
 
@@ -207,7 +205,7 @@ impl Row for SsoRuleView {
     }
 }
 
-pub(in crate::cli) async fn run(context: &Context, verb: SsoCommand) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, verb: SsoCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     match verb {
         SsoCommand::Add(args) => {

@@ -7,17 +7,15 @@ use serde_json::json;
 
 use super::{browser::Flow, issuer::github_jwt, joined};
 use crate::{
-    cli::{
-        CliError, Global,
-        access::login::{save_context, saved_context},
-        connection::{connect::Target, contexts::SsoLogin},
-        output::{Output, end, moment, or_dash, word},
-    },
+    CliError, Global,
+    access::login::{save_context, saved_context},
     client::{
         Client, ClientError, Problem,
         types::{NewSsoToken, SsoProvider, SsoSignInRequest},
     },
+    connection::{connect::Target, contexts::SsoLogin},
     model::{Name, Timestamp},
+    output::{Output, end, moment, or_dash, word},
     terminal::{error::UNAUTHORIZED, input},
 };
 
@@ -54,13 +52,13 @@ pub struct SignInArgs {
 }
 
 impl SignInArgs {
-    pub(in crate::cli) fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         self.sso || self.jwt_file.is_some()
     }
 }
 
 /// Signs in to the cluster of `target`, and saves the login as the current context.
-pub(in crate::cli) async fn run(
+pub(crate) async fn run(
     global: &Global,
     args: &SignInArgs,
     mut target: Target,
@@ -198,7 +196,7 @@ fn choose<'a>(
 
 /// Replaces the failure of a command if its cause is that the context's sign-in has ended. The managers delete such a token, so
 /// their own error cannot say that.
-pub(in crate::cli) async fn explain(failure: CliError, client: &Client, target: &Target) -> CliError {
+pub(crate) async fn explain(failure: CliError, client: &Client, target: &Target) -> CliError {
     if failure.exit_code() != UNAUTHORIZED {
         return failure;
     }

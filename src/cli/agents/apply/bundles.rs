@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::{
-    cli::agents::Replacement,
+    agents::Replacement,
     model::{CheckpointPolicy, HostInfo},
     project::drafts::{DEPLOYMENT_LABEL, SOURCE_LABEL},
 };

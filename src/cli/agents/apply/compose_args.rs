@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::source;
 use crate::{
-    cli::CliError,
+    CliError,
     client::{Client, ClientError},
     prefix::Prefix,
     project::{
@@ -27,7 +27,7 @@ pub struct ComposeArgs {
     profile: Vec<String>,
     /// Warn about keys that Quorate cannot honour, such as `devices`, instead of rejecting the file
     #[arg(long, help_heading = "Compose")]
-    pub(in crate::cli) ignore_unsupported: bool,
+    pub(crate) ignore_unsupported: bool,
     /// Also publish the ports that existing agents have not published so far
     #[arg(long, help_heading = "Compose")]
     publish: bool,
@@ -39,7 +39,7 @@ pub struct ComposeArgs {
     move_after: Option<u64>,
     /// The namespace of the project, and of the spec files that are applied with it.
     #[arg(skip)]
-    pub(in crate::cli) prefix: Prefix,
+    pub(crate) prefix: Prefix,
 }
 
 impl ComposeArgs {

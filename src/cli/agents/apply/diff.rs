@@ -6,13 +6,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Files, fit};
-use crate::{
-    cli::{CliError, Context},
-    terminal::error::FAILED,
-};
+use crate::{CliError, Context, terminal::error::FAILED};
 
 /// Exits with 1 if anything differs, as `diff` does. It also reports if `apply` would exceed a quota.
-pub(in crate::cli) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
+pub(crate) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
     let (mut differs, mut all) = (false, Vec::new());
     for object in files.prepare(&context.client, false).await? {
         let found = object.found(&context.client).await?;

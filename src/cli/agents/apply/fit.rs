@@ -4,10 +4,7 @@ use super::{
     Config, Object, Replacement,
     quota::{Change, Quotas},
 };
-use crate::{
-    cli::{CliError, agents::find},
-    client::Client,
-};
+use crate::{CliError, agents::find, client::Client};
 
 /// The authentication tag that sealing adds to a secret.
 const TAG_BYTES: usize = 16;

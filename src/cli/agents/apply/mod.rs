@@ -8,7 +8,7 @@ mod bundles;
 mod compose_args;
 mod diff;
 mod fit;
-pub(in crate::cli) mod quota;
+pub(crate) mod quota;
 mod source;
 
 use std::{
@@ -22,7 +22,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub(in crate::cli) use self::diff::diff;
+pub(crate) use self::diff::diff;
 use self::{compose_args::ComposeArgs, fit::Found, quota::Origin};
 use super::{
     Replacement,
@@ -31,9 +31,10 @@ use super::{
     wait,
 };
 use crate::{
-    cli::{CliError, Context, output::all_pages},
+    CliError, Context,
     client::{AgentAction, Client, ClientError, Condition, Page},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision, text::escaped},
+    output::all_pages,
     prefix::Prefix,
     project::{
         compose::{self, Services, is_compose},
@@ -64,14 +65,14 @@ pub struct Files {
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     #[command(flatten)]
-    pub(in crate::cli) compose: ComposeArgs,
+    pub(crate) compose: ComposeArgs,
 }
 
 /// What to apply.
 #[derive(Debug, Args)]
 pub struct Apply {
     #[command(flatten)]
-    pub(in crate::cli) files: Files,
+    pub(crate) files: Files,
     /// Show what would be created or updated, without changing anything
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
@@ -386,7 +387,7 @@ impl Apply {
     }
 }
 
-pub(in crate::cli) async fn apply(context: &Context, asked: Apply) -> Result<(), CliError> {
+pub(crate) async fn apply(context: &Context, asked: Apply) -> Result<(), CliError> {
     let (client, mut agents) = (&context.client, BTreeMap::<usize, Vec<_>>::new());
     for (object, found) in asked.review(client).await? {
         let (kind, name) = object.called();

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    cli::{CliError, output::all_pages},
+    CliError,
     client::{
         Client, ClientError, Page, Problem,
         types::{AgentView, NamespaceView},
     },
     model::{AgentSpec, Desired, Name, NamespaceName, name_prefix, text::byte_size},
+    output::all_pages,
 };
 
 const FIELDS: [&str; 5] = ["agents", "replicas", "cpu_millis", "memory_bytes", "blob_bytes"];
@@ -25,7 +26,7 @@ type Amounts = [u64; FIELDS.len()];
 
 /// Where an agent is defined, which decides the advice.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum Origin {
+pub(crate) enum Origin {
     SpecFile,
     Compose,
     Project,
@@ -50,7 +51,7 @@ impl Origin {
 
 /// The part of its namespace's usage that one object has before and after a change.
 #[derive(Debug)]
-pub(in crate::cli) struct Change {
+pub(crate) struct Change {
     name: Name,
     old: Amounts,
     new: Amounts,
@@ -131,7 +132,7 @@ fn rejected(detail: String, next: String) -> CliError {
 
 /// The quotas and the usage of the namespaces that a command changes.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Quotas {
+pub(crate) struct Quotas {
     budgets: BTreeMap<NamespaceName, Budget>,
     is_v4: bool,
 }

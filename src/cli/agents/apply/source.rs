@@ -5,9 +5,9 @@
 use serde_json::Value;
 
 use crate::{
-    cli::output::all_pages,
     client::{Client, Page},
     model::{AgentSpec, Desired, Labels, text::escaped},
+    output::all_pages,
     project::{
         blocking,
         compose::{PROJECT_LABEL, Services},

@@ -13,12 +13,10 @@ use self::{
     printer::Printer,
 };
 use crate::{
-    cli::{
-        CliError, Context,
-        output::{ago, all_pages, as_sent, moment},
-    },
+    CliError, Context,
     client::{LogFilter, Page},
     model::{Name, OutputSource, Selector},
+    output::{ago, all_pages, as_sent, moment},
     terminal::{error::NOT_FOUND, units::lifetime},
 };
 
@@ -30,7 +28,7 @@ const FOLLOWED: usize = 32;
 pub struct LogsArgs {
     /// Agent name or ID
     #[arg(required_unless_present = "selector")]
-    pub(in crate::cli) name: Option<String>,
+    pub(crate) name: Option<String>,
     /// Show the output of all agents whose labels match, such as `team=search,!canary`
     #[arg(short = 'l', long, conflicts_with = "name")]
     selector: Option<Selector>,

@@ -12,8 +12,9 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
-    cli::{CliError, output::print_on},
+    CliError,
     model::{OutputSource, text::escaped_text},
+    output::print_on,
 };
 
 const BUFFER_BYTES: u32 = 256 << 20;

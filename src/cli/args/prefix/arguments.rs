@@ -3,14 +3,12 @@
 //! The matches have no wildcard, so a new command does not compile without a decision. A test does the same for new arguments.
 
 use crate::{
-    cli::{
-        CliCommand, CliError,
-        agents::{AgentCommand, checkpoint::CheckpointCommand, emergency::EmergencyCommand},
-        configs::{config::ConfigCommand, secret::SecretCommand},
-        gateway::GatewayCommand,
-        hub::{HubCommand, InboxVerb, MailboxVerb, dead::DeadLetterCommand, keys::KeyCommand},
-    },
+    CliCommand, CliError,
+    agents::{AgentCommand, checkpoint::CheckpointCommand, emergency::EmergencyCommand},
     client::Client,
+    configs::{config::ConfigCommand, secret::SecretCommand},
+    gateway::GatewayCommand,
+    hub::{HubCommand, InboxVerb, MailboxVerb, dead::DeadLetterCommand, keys::KeyCommand},
     model::{Name, ObjectKind, hub::Address},
     prefix::Prefix,
 };

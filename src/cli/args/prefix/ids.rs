@@ -4,12 +4,10 @@
 
 use super::arguments::agents_of;
 use crate::{
-    cli::{
-        CliCommand, CliError,
-        hub::{HubCommand, dead::DeadLetterCommand, keys::KeyCommand},
-        migrations::migration::MigrationCommand,
-    },
+    CliCommand, CliError,
     client::{Client, ClientError},
+    hub::{HubCommand, dead::DeadLetterCommand, keys::KeyCommand},
+    migrations::migration::MigrationCommand,
     model::AgentId,
     prefix::Prefix,
 };

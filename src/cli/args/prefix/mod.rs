@@ -11,10 +11,8 @@ mod tests;
 use clap::Args;
 
 use crate::{
-    cli::{
-        CliError,
-        access::{login::saved_context, namespace::joined},
-    },
+    CliError,
+    access::{login::saved_context, namespace::joined},
     client::Client,
     model::{Name, NamespaceName},
     prefix::Prefix,
@@ -27,7 +25,7 @@ const VARIABLE: &str = "QUORATE_NAMESPACE";
 // `token create` and `sso add` define their own argument with the id `namespace`, which replaces this one and shares its values.
 // The variable is read by hand, so that it never reaches those.
 #[derive(Debug, Clone, Default, Args)]
-pub(in crate::cli) struct NamespaceArgs {
+pub(crate) struct NamespaceArgs {
     /// Add this namespace's prefix to names, and list only its objects [env: QUORATE_NAMESPACE] [default: that of the context]
     #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
     namespace: Option<NamespaceName>,
@@ -71,7 +69,7 @@ impl NamespaceArgs {
 }
 
 /// The error for a namespace that a token's `scope` does not include, or `None` if the token covers it.
-pub(in crate::cli) fn uncovered(namespace: &NamespaceName, scope: &[NamespaceName]) -> Option<CliError> {
+pub(crate) fn uncovered(namespace: &NamespaceName, scope: &[NamespaceName]) -> Option<CliError> {
     (!scope.is_empty() && !scope.contains(namespace)).then(|| {
         CliError::usage(
             format!("the token has no access to namespace {namespace}"),
@@ -82,7 +80,7 @@ pub(in crate::cli) fn uncovered(namespace: &NamespaceName, scope: &[NamespaceNam
 
 /// Replaces the error of a command whose namespace the token does not cover, because the managers know only the prefixed names.
 /// Also marks advice that the token cannot follow.
-pub(in crate::cli) async fn explain(failure: CliError, client: &Client) -> CliError {
+pub(crate) async fn explain(failure: CliError, client: &Client) -> CliError {
     if matches!(failure.exit_code(), NOT_FOUND | UNAUTHORIZED)
         && let Some(namespace) = client.listed_namespace()
         && let Ok(identity) = client.identity().await

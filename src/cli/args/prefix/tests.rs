@@ -7,7 +7,10 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    cli::{CliCommand, Global, access::token::TokenCommand, agents::AgentCommand, hub::keys::OwnerAddress},
+    CliCommand, Global,
+    access::token::TokenCommand,
+    agents::AgentCommand,
+    hub::keys::OwnerAddress,
     model::{
         AgentId, NamePattern,
         hub::{Address, AddressPattern, Topic, TopicPattern},

@@ -11,11 +11,7 @@ use tokio::{net::UnixStream, time::timeout};
 
 use super::step;
 use crate::{
-    cli::{CliError, access::login::ask_for_ca},
-    client::Client,
-    dns,
-    model::Timestamp,
-    security::Fingerprint,
+    CliError, access::login::ask_for_ca, client::Client, dns, model::Timestamp, security::Fingerprint,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::host::{Host, Service, read_json};
 use crate::{
-    cli::CliError,
+    CliError,
     client::types::{ContainerView, ManagerView},
 };
 

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Args, ValueHint};
 
 use crate::{
-    cli::{CliError, containers::container::pair},
+    CliError,
     client::{Client, Condition},
     config::validate_settings,
+    containers::container::pair,
     model::{Grant, ImagePolicy, UploadPolicy},
     terminal::input,
 };

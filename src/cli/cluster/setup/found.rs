@@ -22,14 +22,12 @@ use super::{
     step,
 };
 use crate::{
-    cli::{
-        CliError, Global,
-        access::login,
-        connection::connect::Target,
-        output::{Format, Output, print_on},
-    },
+    CliError, Global,
+    access::login,
     client::Client,
     config::Address,
+    connection::connect::Target,
+    output::{Format, Output, print_on},
     security::{ADMIN_TOKEN_FILE, backup, files},
 };
 
@@ -187,7 +185,7 @@ async fn admin(global: &Global, plan: &Plan, ca: String) -> Result<(Client, Opti
     Ok((client, cluster))
 }
 
-pub(in crate::cli) async fn run(global: &Global, args: &SetupArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(global: &Global, args: &SetupArgs, output: &Output) -> Result<(), CliError> {
     let options = &args.machine;
     let requested = args.settings.requested()?;
     let mut plan = Plan::new(options).await?;

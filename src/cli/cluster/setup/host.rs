@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use crate::{
-    cli::CliError,
+    CliError,
     config::{Layered, ManagerConfig, RunnerConfig, Sources},
     model::{ContainerId, ManagerId, error_chain},
     security::files::{self, Access},
@@ -345,11 +345,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let host = Host::new(Some(dir.path())).unwrap();
         let packaged = [
-            (
-                Service::Manager,
-                include_str!("../../../../../config/manager.toml"),
-            ),
-            (Service::Runner, include_str!("../../../../../config/runner.toml")),
+            (Service::Manager, include_str!("../../../../config/manager.toml")),
+            (Service::Runner, include_str!("../../../../config/runner.toml")),
         ];
         for (service, text) in packaged {
             write(&host.config_file(service), text, Access::Public).unwrap();

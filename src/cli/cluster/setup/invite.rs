@@ -7,13 +7,14 @@ use serde::Serialize;
 
 use super::{defaults::GATEWAY_PORTS, plan::MANAGER_LABEL};
 use crate::{
-    cli::{CliError, Context, output::all_pages},
+    CliError, Context,
     client::{
         Client, Page,
         types::{JoinTokenRequest, NewToken, TokenRequest},
     },
     config::Address,
     model::{JoinRole, Labels, Resources, Role, Timestamp},
+    output::all_pages,
     security::{Admission, Invitation, JoinToken, Trust, encode_id},
     terminal::units::lifetime,
 };
@@ -54,7 +55,7 @@ pub(super) struct Invited {
     pub expires_at: Timestamp,
 }
 
-pub(in crate::cli) async fn run(context: &Context, args: InviteArgs) -> Result<(), CliError> {
+pub(crate) async fn run(context: &Context, args: InviteArgs) -> Result<(), CliError> {
     let invited = invite(&context.client, args.kind, args.expires).await?;
     context.output.print_result(&invited.command, &invited)
 }
@@ -165,7 +166,7 @@ pub(super) async fn invite(client: &Client, kind: Invitee, seconds: u64) -> Resu
 }
 
 /// Reads the token of a command.
-pub(in crate::cli) fn read(text: &str) -> Result<Invitation, CliError> {
+pub(crate) fn read(text: &str) -> Result<Invitation, CliError> {
     text.parse().map_err(|error| {
         CliError::usage(
             format!("{error}"),
@@ -175,7 +176,7 @@ pub(in crate::cli) fn read(text: &str) -> Result<Invitation, CliError> {
 }
 
 /// Fails if an invitation has expired by this machine's clock.
-pub(in crate::cli) fn check_expiry(invitation: &Invitation) -> Result<(), CliError> {
+pub(crate) fn check_expiry(invitation: &Invitation) -> Result<(), CliError> {
     if invitation.expires_at > Timestamp::from(SystemTime::now()) {
         return Ok(());
     }
@@ -187,7 +188,7 @@ pub(in crate::cli) fn check_expiry(invitation: &Invitation) -> Result<(), CliErr
     Err(CliError::usage(
         format!(
             "the token expired at {}",
-            crate::cli::output::moment(invitation.expires_at)
+            crate::output::moment(invitation.expires_at)
         ),
         format!(
             "get a new one with `quorate invite {kind}` where you are logged in, such as with `sudo` on the first manager"

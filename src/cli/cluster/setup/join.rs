@@ -14,8 +14,9 @@ use super::{
     ports, step,
 };
 use crate::{
-    cli::{CliError, Global, output::Output},
+    CliError, Global,
     client::Client,
+    output::Output,
     security::{Admission, Invitation, JoinToken},
 };
 
@@ -105,7 +106,7 @@ async fn check_membership(plan: &Plan, invitation: &Invitation, role: MachineRol
     }
 }
 
-pub(in crate::cli) async fn run(global: &Global, args: &JoinArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(global: &Global, args: &JoinArgs, output: &Output) -> Result<(), CliError> {
     let text = global
         .connect
         .token_argument(args.token.as_deref())?

@@ -18,10 +18,7 @@ use super::{
     services::{self, Services},
     step,
 };
-use crate::{
-    cli::{CliError, Global, args::confirm::ConfirmArgs, output::Output},
-    model::Timestamp,
-};
+use crate::{CliError, Global, args::confirm::ConfirmArgs, model::Timestamp, output::Output};
 
 /// A removed manager exits soon after each start, so one that responds to this many probes, a second apart, is a member.
 const PROBES: u32 = 8;
@@ -46,7 +43,7 @@ pub struct LeaveArgs {
     sure: ConfirmArgs,
 }
 
-pub(in crate::cli) async fn run(global: &Global, args: &LeaveArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(global: &Global, args: &LeaveArgs, output: &Output) -> Result<(), CliError> {
     let request = |runner: String, manager| removal::Request {
         runner,
         manager,

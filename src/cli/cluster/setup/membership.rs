@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::host;
 use crate::{
-    cli::CliError,
+    CliError,
     security::files::{self, Access},
 };
 

@@ -7,11 +7,11 @@
 mod checks;
 mod copies;
 mod defaults;
-pub(in crate::cli) mod found;
+pub(crate) mod found;
 mod host;
-pub(in crate::cli) mod invite;
-pub(in crate::cli) mod join;
-pub(in crate::cli) mod leave;
+pub(crate) mod invite;
+pub(crate) mod join;
+pub(crate) mod leave;
 mod membership;
 mod plan;
 mod ports;

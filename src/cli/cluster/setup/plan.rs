@@ -17,11 +17,15 @@ use super::{
     step,
 };
 use crate::{
-    cli::{CliError, output::Output},
+    CliError,
     client::Client,
     config::RunnerConfig,
     model::ManagerId,
-    security::{JoinToken, Trust, files, files::Access},
+    output::Output,
+    security::{
+        JoinToken, Trust,
+        files::{self, Access},
+    },
 };
 
 /// The label that a manager's invitation gives to the runner on its machine. The runner cannot claim it.

@@ -9,7 +9,7 @@ use super::{
     MachineOptions,
     host::{get, put},
 };
-use crate::{cli::CliError, config::Address};
+use crate::{CliError, config::Address};
 
 const API_PORT: u16 = 7400;
 

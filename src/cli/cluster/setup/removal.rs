@@ -13,19 +13,17 @@ use super::{
     step,
 };
 use crate::{
-    cli::{
-        CliError, Global,
-        args::confirm::ConfirmArgs,
-        cluster::managers,
-        connection::{connect::Target, membership},
-        migrations::drain,
-        output::all_pages,
-    },
+    CliError, Global,
+    args::confirm::ConfirmArgs,
     client::{
         Client, Condition, Page,
         types::{ContainerView, DrainRequest, EngineView},
     },
+    cluster::managers,
+    connection::{connect::Target, membership},
+    migrations::drain,
     model::{ContainerState, LabelSource, ManagerId, OnDeadline, POOL_LABEL},
+    output::all_pages,
 };
 
 /// How many seconds the leader gets to delete its empty containers, while their engine is still connected.

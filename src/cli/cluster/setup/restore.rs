@@ -10,7 +10,7 @@ use super::{
     plan::Plan,
     step,
 };
-use crate::{cli::CliError, model::Timestamp};
+use crate::{CliError, model::Timestamp};
 
 /// The options of `setup` for a restore.
 #[derive(Debug, Args)]

@@ -19,10 +19,7 @@ use super::{
     host::{self, Host, Service},
     step,
 };
-use crate::{
-    cli::{CliError, interrupt::Interrupts},
-    security::files::Access,
-};
+use crate::{CliError, interrupt::Interrupts, security::files::Access};
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -92,7 +89,7 @@ fn exempt_from_needrestart() -> Result<(), CliError> {
     }
     host::write(
         &file,
-        include_str!("../../../../../config/packaging/needrestart.conf"),
+        include_str!("../../../../config/packaging/needrestart.conf"),
         Access::Public,
     )
 }

@@ -8,11 +8,9 @@ use std::{fs, io, path::Path};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    cli::{
-        CliError,
-        args::confirm::{agreed, can_ask},
-        deploy::DeployArgs,
-    },
+    CliError,
+    args::confirm::{agreed, can_ask},
+    deploy::DeployArgs,
     model::text::escaped,
     project::{
         directory::{PROJECT_FILE, Project},
@@ -25,7 +23,7 @@ const CREDENTIAL_WORDS: &str = "KEY KEYS TOKEN SECRET PASSWORD PASSWD PASS PASSP
 
 /// The new text of a project file.
 #[derive(Debug)]
-pub(in crate::cli::deploy) struct Edit {
+pub(in crate::deploy) struct Edit {
     /// The lines that are added or replaced, with credentials hidden.
     pub lines: Vec<String>,
     /// `None` if the file has a form that cannot be edited safely.
@@ -72,7 +70,7 @@ fn offer_secrets(patch: &mut Value, is_explicit: bool) {
 }
 
 /// Applies merge patches to the text of a project file.
-pub(in crate::cli::deploy) fn edit(text: &str, patches: &[Value]) -> Option<Edit> {
+pub(in crate::deploy) fn edit(text: &str, patches: &[Value]) -> Option<Edit> {
     let before = settings(text)?;
     let mut wanted = before.clone();
     patches.iter().for_each(|patch| merge(&mut wanted, patch));
@@ -146,7 +144,7 @@ fn can_save(project: &Project) -> bool {
 }
 
 /// Rejects `--save` before anything is deployed, if it cannot work.
-pub(in crate::cli::deploy) fn check(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
+pub(in crate::deploy) fn check(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
     if args.save && !can_save(project) {
         return Err(CliError::usage(
             format!(
@@ -159,7 +157,7 @@ pub(in crate::cli::deploy) fn check(args: &DeployArgs, project: &Project) -> Res
 }
 
 /// Saves the flags with `--save`, and otherwise offers that on a terminal.
-pub(in crate::cli::deploy) fn offer(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
+pub(in crate::deploy) fn offer(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
     let asks = can_ask() && !args.confirm.yes && !args.watch && !args.dry_run;
     if !can_save(project) || !(args.save || asks) {
         return Ok(());

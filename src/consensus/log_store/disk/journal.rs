@@ -18,7 +18,7 @@ use std::{
 };
 
 use super::Change;
-use crate::consensus::storage::durable::sync_dir;
+use crate::storage::durable::sync_dir;
 
 pub(super) const NAME: &str = "journal";
 

@@ -27,7 +27,7 @@ use super::{
     Change, LogDisk, SledDisk,
     journal::{self, Journal, Replay},
 };
-use crate::consensus::log_store::{Damage, LoadError, OpenError};
+use crate::log_store::{Damage, LoadError, OpenError};
 
 /// The most bytes that one sync writes to the journal. For more, writing them twice costs more than a flush of sled.
 pub(super) const MAX_RECORD: usize = 64 << 10;
@@ -37,7 +37,7 @@ const WRITE_BEHIND: usize = 32 << 10;
 
 /// A [`SledDisk`] with a journal.
 #[derive(Debug)]
-pub(in crate::consensus::log_store) struct JournaledDisk {
+pub(in crate::log_store) struct JournaledDisk {
     sled: SledDisk,
     dir: PathBuf,
     /// Whether the next sync creates the journal, if there is none.

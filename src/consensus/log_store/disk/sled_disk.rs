@@ -22,11 +22,11 @@
 //! watermark then refuses what is left, and the manager is joined anew.
 
 use super::{Change, LogDisk};
-use crate::consensus::log_store::{
+use crate::log_store::{
     error::{Damage, OpenError},
     watermark::{WatermarkError, WatermarkFile},
 };
-use crate::consensus::storage::durable::{create_dir, sync_dir};
+use crate::storage::durable::{create_dir, sync_dir};
 use std::any::Any;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 /// never becomes a blob file.
 const SEGMENT: usize = 8 << 20;
 /// The file's length is made a multiple of this. Segments are one.
-pub(in crate::consensus::log_store) const GROWTH: u64 = 256 << 10;
+pub(in crate::log_store) const GROWTH: u64 = 256 << 10;
 /// A flush of more bytes than this gains less from the zeros than they cost.
 const SMALL_FLUSH: usize = 32 << 10;
 /// The log is read back rarely; recent entries are in the tail.

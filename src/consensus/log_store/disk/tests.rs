@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
 use super::{Change, JournaledDisk, LogDisk, SledDisk, journal, journaled_disk::MAX_RECORD};
-use crate::consensus::log_store::{Damage, OpenError};
+use crate::log_store::{Damage, OpenError};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -105,7 +105,7 @@ async fn a_full_disk_stops_the_log_with_small_rows() {
 #[test]
 #[ignore = "make test-system: needs root"]
 fn a_failed_background_write_is_reported_without_another_write() {
-    use crate::consensus::log_store::disk::{JournaledDisk, LogDisk};
+    use crate::log_store::disk::{JournaledDisk, LogDisk};
 
     let small = SmallDisk::mount(40);
     // The destructor of a failed database may hang.

@@ -22,7 +22,7 @@ struct State {
 }
 
 #[derive(Default)]
-pub(in crate::consensus) struct MemoryDisk {
+pub(crate) struct MemoryDisk {
     state: Mutex<State>,
     woken: Condvar,
 }

@@ -3,7 +3,7 @@
 mod damage;
 mod failures;
 mod full;
-pub(in crate::consensus) mod memory;
+pub(crate) mod memory;
 mod reads;
 mod scale;
 mod steps;

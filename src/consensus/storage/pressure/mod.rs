@@ -26,14 +26,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
+    cluster::{membership::quorum, status::followers},
     command::Proposal,
-    consensus::{
-        cluster::{membership::quorum, status::followers},
-        core::{Core, Route},
-        metrics::show_room,
-        replication::runtime::blocking,
-    },
+    core::{Core, Route},
+    metrics::show_room,
     model::ManagerId,
+    replication::runtime::blocking,
 };
 
 /// How often a manager looks. A fast disk takes some dozen megabytes meanwhile, which [`RESERVE`] has.
@@ -81,7 +79,7 @@ pub type ResourceProbe = Arc<dyn Fn() -> Levels + Send + Sync>;
 
 /// A manager's disk and memory pressure. The text describes how much is left.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::consensus) enum ResourcePressure {
+pub(crate) enum ResourcePressure {
     #[default]
     Ample,
     /// There is no capacity for requests that add data.
@@ -217,7 +215,7 @@ impl Admission {
 
 /// One manager's view of the resource pressure of all managers.
 #[derive(Debug, Default)]
-pub(in crate::consensus) struct PressureTable {
+pub(crate) struct PressureTable {
     own: ArcSwap<ResourcePressure>,
     /// The latest reports of the other managers, while this manager is the leader.
     others: Mutex<BTreeMap<ManagerId, ResourcePressure>>,
@@ -275,7 +273,7 @@ impl PressureTable {
 }
 
 /// Looks again and again at what is left, and at what a manager keeps in `dir`.
-pub(in crate::consensus) async fn run(core: Arc<Core>, dir: PathBuf, gauge: ResourceProbe) {
+pub(crate) async fn run(core: Arc<Core>, dir: PathBuf, gauge: ResourceProbe) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shrunk: Option<Instant> = None;

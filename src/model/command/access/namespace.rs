@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    NamespaceName, NamespaceSpec,
     command::{Operation, Precondition},
-    model::{NamespaceName, NamespaceSpec},
 };
 
 /// A change of a namespace.

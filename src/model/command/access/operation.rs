@@ -3,12 +3,12 @@
 use std::fmt::Display;
 
 use crate::{
+    Desired, Name,
     command::{
         AgentCommand, AgentEdit, BundleCommand, CheckpointCommand, ClusterCommand, Command, ConfigCommand,
         ContainerCommand, DiscoveryCommand, EmergencyCommand, EngineCommand, HubCommand, KeyCommand,
         MigrationCommand, PoolCommand, SecretCommand, Selection,
     },
-    model::{Desired, Name},
 };
 
 /// An operation of the API, and what it is about.
@@ -28,8 +28,8 @@ fn about<'a>(id: &'a str, object: impl Display, name: Option<&'a Name>) -> Opera
 }
 
 /// A key can contain control characters.
-fn printable(address: &crate::model::hub::Address) -> String {
-    crate::model::text::sanitize(&address.to_string(), 512)
+fn printable(address: &crate::hub::Address) -> String {
+    crate::text::sanitize(&address.to_string(), 512)
 }
 
 fn whole<'a>(id: &'a str, name: Option<&'a Name>) -> Operation<'a> {

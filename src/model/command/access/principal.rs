@@ -4,7 +4,7 @@ use std::{fmt, net::IpAddr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ContainerId, JoinTokenId, Name, Scope, SsoIdentity, TokenId};
+use crate::{ContainerId, JoinTokenId, Name, Scope, SsoIdentity, TokenId};
 
 /// Who is behind a proposal, and from where. Names are those of the moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

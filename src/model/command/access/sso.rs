@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Name, Revision, SsoRuleSpec, Token,
     command::{Operation, Precondition},
-    model::{Name, Revision, SsoRuleSpec, Token},
 };
 
 /// A change of single sign-on.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::{command::Precondition, model::Name};
+use crate::{Name, command::Precondition};
 
 /// A change of a config.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    command::Precondition,
-    model::{Name, Revision, Sealed},
-};
+use crate::{Name, Revision, Sealed, command::Precondition};
 
 /// A change of a secret.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

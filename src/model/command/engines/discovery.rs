@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{DiscoveredRunner, Finding, ScanCount, ScanId, ScanPlan, ScanState};
+use crate::{DiscoveredRunner, Finding, ScanCount, ScanId, ScanPlan, ScanState};
 
 /// A change of the scans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -2,10 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    command::Precondition,
-    model::{ContainerId, EngineId, EngineState, EngineUrl, ManagerId, Name},
-};
+use crate::{ContainerId, EngineId, EngineState, EngineUrl, ManagerId, Name, command::Precondition};
 
 /// A change of an engine.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    command::Precondition,
-    model::{EngineId, ImagePolicy, Name, PoolId, PoolSpec},
-};
+use crate::{EngineId, ImagePolicy, Name, PoolId, PoolSpec, command::Precondition};
 
 /// A change of a pool.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::{Key, StateValue, Timer, TimerSpec, VersionedState, require, timer::check_timer_name};
-use crate::model::{
+use crate::{
     encoding::named::named,
     hub::{
         Address, HubError, HubErrorKind, MAX_BATCH, MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, MessageKind,

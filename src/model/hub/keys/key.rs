@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::model::{
+use crate::{
     Name,
     encoding::schema::text_schema,
     hub::{Address, as_text},

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
+use crate::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
 
 /// The limits on an agent's keys, state and timers. Lowering a limit removes nothing, but prevents further growth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -46,7 +46,7 @@ impl AgentSpec {
         self.keys.as_deref().copied().unwrap_or_default()
     }
 
-    pub(in crate::model) fn check_keys(&self) -> Result<(), SpecError> {
+    pub(crate) fn check_keys(&self) -> Result<(), SpecError> {
         let policy = self.key_policy();
         within("keys.max_keys", policy.max_keys, 1..=10_000_000)?;
         within("keys.max_bytes", policy.max_bytes, 1..=1 << 40)?;

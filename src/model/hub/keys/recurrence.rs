@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Timestamp, hub::shortened, text::sanitize};
+use crate::{Timestamp, hub::shortened, text::sanitize};
 
 const MAX_CRON_BYTES: usize = 200;
 
@@ -319,7 +319,7 @@ mod tests {
                 Some(Timestamp(next * 60_000))
             );
             let job = serde_json::json!({"name": "a", "command": "x", "kind": "job", "schedule": {"cron": expression}});
-            let job: crate::model::AgentSpec = serde_json::from_str(&job.to_string()).unwrap();
+            let job: crate::AgentSpec = serde_json::from_str(&job.to_string()).unwrap();
             assert_eq!(job.since(), since, "{minutes}");
         }
     }

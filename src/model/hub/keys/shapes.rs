@@ -11,7 +11,7 @@ use super::{
     Commit, Key, MissedPolicy, OwnerSnapshot, Recurrence, StateValue, Timer, TimerSpec, TimerStart, require,
     value::one_line,
 };
-use crate::model::{
+use crate::{
     Timestamp,
     hub::{HubError, NewMessage, OutgoingMessage, shapes::even_null},
 };

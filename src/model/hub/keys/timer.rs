@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use utoipa::ToSchema;
 
 use super::{MissedPolicy, Recurrence, require, value::is_json_line};
-use crate::model::{
+use crate::{
     Timestamp,
     encoding::named::named,
     hub::{HubError, HubErrorKind},

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::require;
-use crate::model::{
+use crate::{
     Blob,
     hub::{HubError, HubErrorKind, rules::is_readable_everywhere},
 };

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::client::Client;
 
-pub(super) const SOURCE: &str = include_str!("../../../examples/guestbook/app.py");
-const SETTINGS: &str = include_str!("../../../examples/guestbook/quorate.toml");
+pub(super) const SOURCE: &str = include_str!("../../../../examples/guestbook/app.py");
+const SETTINGS: &str = include_str!("../../../../examples/guestbook/quorate.toml");
 
 const BETWEEN_CALLS: Duration = Duration::from_millis(20);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,7 +15,8 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
-    api_types::{AuditView, EventView},
+    api::views,
+    api_types::EventView,
     consensus::Consensus,
     model::{Collector, EventId, EventType, Name, Revision, TelemetrySignal},
     otlp::{self, Batch, Exporter, KeyValue, LogRecord, Records, Resource, Severity},
@@ -212,7 +213,7 @@ fn read_audit(state: &State, after: &mut Revision, records: &mut Records) -> usi
         .take_while(|one| one.revision > *after)
         .collect();
     for record in newest_first.iter().rev().take(BATCH_RECORDS) {
-        let view = AuditView::new(record, state);
+        let view = views::audit_record(record, state);
         let object = view.name.as_deref().or(view.object.as_deref()).unwrap_or("");
         let by = view.token_name.as_deref().or(view.container_name.as_deref());
         let change = format!("{} {object}", view.operation);

@@ -19,11 +19,14 @@ use tokio_util::sync::CancellationToken;
 
 use self::proving::{PROVE, Proven, Proving};
 use crate::{
+    Runner, RunnerError,
     admission::{Bounds, ConnectionLimits, ConnectionPermit},
     config::{Address, RunnerConfig},
+    connection::link::Pinned,
     dns,
+    error::SessionError,
+    join_token,
     probe::{self, Host, Invitation, ProbeError},
-    runner::{Runner, RunnerError, connection::link::Pinned, error::SessionError, join_token},
     security::{self, Fingerprint},
     task::SpawnBoxed,
 };
@@ -49,7 +52,7 @@ const FOLLOW_AGAIN: Duration = Duration::from_secs(1);
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// The open port, and the invitations that arrive on it.
-pub(in crate::runner) struct JoinListener {
+pub(crate) struct JoinListener {
     invitations: mpsc::Receiver<Proven>,
     /// Aborted when it is dropped, and all connections with it.
     _accepting: JoinSet<()>,
@@ -57,10 +60,7 @@ pub(in crate::runner) struct JoinListener {
 
 impl JoinListener {
     /// Listens, if the configuration says so. With `has_key`, the runner has joined before, and its certificate has expired.
-    pub(in crate::runner) async fn open(
-        config: &RunnerConfig,
-        has_key: bool,
-    ) -> Result<Option<Self>, RunnerError> {
+    pub(crate) async fn open(config: &RunnerConfig, has_key: bool) -> Result<Option<Self>, RunnerError> {
         let token = match join_token(config) {
             // A runner deletes its token file after joining, and needs only its key to return.
             Err(error) if config.has_join_token() && !has_key => return Err(error),
@@ -111,7 +111,7 @@ impl JoinListener {
     }
 
     /// The next invitation that has reached a manager. Waits for ever when there is no listener.
-    pub(in crate::runner) async fn invitation(join_listener: &mut Option<Self>) -> Proven {
+    pub(crate) async fn invitation(join_listener: &mut Option<Self>) -> Proven {
         if let Some(join_listener) = join_listener
             && let Some(invitation) = join_listener.invitations.recv().await
         {
@@ -123,7 +123,7 @@ impl JoinListener {
 
 impl Runner {
     /// Listens as long as this runner has not joined, and stops once it has.
-    pub(in crate::runner) async fn update_join_listener(
+    pub(crate) async fn update_join_listener(
         &self,
         join_listener: &mut Option<JoinListener>,
         config: &RunnerConfig,
@@ -139,7 +139,7 @@ impl Runner {
 
     /// Joins where an invitation says. What else it says is believed once a manager has let this runner in:
     /// until then a failure costs nothing but time.
-    pub(in crate::runner) async fn follow(&mut self, proven: Proven, shutdown: &CancellationToken) {
+    pub(crate) async fn follow(&mut self, proven: Proven, shutdown: &CancellationToken) {
         let following = timeout(FOLLOW, self.join_by(proven));
         if let Some(Err(_)) = shutdown.run_until_cancelled(following).await {
             tracing::warn!("could not join within {FOLLOW:?} of an invitation; waiting for another one");

@@ -14,10 +14,7 @@ use tokio::{
 };
 
 use crate::{
-    probe::Invitation,
-    runner::{connection::link::Pinned, error::SessionError},
-    security::JoinToken,
-    task::SpawnBoxed,
+    connection::link::Pinned, error::SessionError, probe::Invitation, security::JoinToken, task::SpawnBoxed,
 };
 
 /// For all managers of an invitation together.
@@ -30,7 +27,7 @@ const NEXT: Duration = Duration::from_millis(300);
 pub(super) const AT_ONCE: usize = 8;
 
 /// An invitation, and the connection to a manager that is what it should be.
-pub(in crate::runner) struct Proven {
+pub(crate) struct Proven {
     pub invitation: Invitation,
     /// The manager's address.
     pub at: String,

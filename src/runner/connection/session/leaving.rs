@@ -5,17 +5,13 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::Session;
-use crate::{
-    model::session::FromRunner,
-    runner::{GRACE, error::SessionError},
-    task::spawn_boxed,
-};
+use crate::{GRACE, error::SessionError, model::session::FromRunner, task::spawn_boxed};
 
 /// How long a runner that stops waits for the upload of its agents' last output.
 const LAST_OUTPUT: Duration = Duration::from_millis(500);
 
 impl Session<'_> {
-    pub(in crate::runner) fn request_drain(&mut self) -> Result<(), SessionError> {
+    pub(crate) fn request_drain(&mut self) -> Result<(), SessionError> {
         self.link.push(&FromRunner::Drain)
     }
 
@@ -32,7 +28,7 @@ impl Session<'_> {
     }
 
     /// Sends the remaining reports and the goodbye, and waits until the manager has committed them.
-    pub(in crate::runner) async fn leave(mut self) -> Result<(), SessionError> {
+    pub(crate) async fn leave(mut self) -> Result<(), SessionError> {
         self.tell()?;
         while self.told.more {
             self.tell()?;

@@ -24,32 +24,30 @@ use super::{
     reports::{Latest, SentReports, take_counts},
 };
 use crate::{
+    Runner,
+    access::{
+        ca_cross_check::CaCrossCheck,
+        identity::Identity,
+        renewal::{Due, Issued, Renewal},
+    },
+    agents::supervisor::Supervisor,
+    containers::{inspection::LatestHostInfo, sampler},
+    error::SessionError,
+    liveness::boot_instant::BootInstant,
     model::{
         ContainerId, Revision,
         session::{DETACHED_VERSION, FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
     },
-    runner::{
-        Runner,
-        access::{
-            ca_cross_check::CaCrossCheck,
-            identity::Identity,
-            renewal::{Due, Issued, Renewal},
-        },
-        agents::supervisor::Supervisor,
-        containers::{inspection::LatestHostInfo, sampler},
-        error::SessionError,
-        liveness::boot_instant::BootInstant,
-        process::output::TailUpload,
-        streams::connections::Dialer,
-    },
+    process::output::TailUpload,
     security,
+    streams::connections::Dialer,
 };
 
 /// Heartbeats that wait for their acknowledgement; more than come within any patience.
 const MAX_WAITING: usize = 64;
 
 /// A session that is open.
-pub(in crate::runner) struct Session<'a> {
+pub(crate) struct Session<'a> {
     runner: &'a mut Runner,
     container: ContainerId,
     link: Link,
@@ -80,10 +78,7 @@ pub(in crate::runner) struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// Connects to a manager and introduces this runner.
-    pub(in crate::runner) async fn open(
-        runner: &'a mut Runner,
-        identity: &Identity,
-    ) -> Result<Self, SessionError> {
+    pub(crate) async fn open(runner: &'a mut Runner, identity: &Identity) -> Result<Self, SessionError> {
         let tls = security::session_client(&identity.trust, Some(&identity.leaf))?;
         let request = identity.leaf.renewal()?;
         let mut link = Link::open_hedged(&mut runner.managers, &tls).await?;
@@ -95,7 +90,7 @@ impl<'a> Session<'a> {
         let assessment = found.borrow_and_update().as_deref().cloned();
         let mut hello = runner.hello(assessment, placements)?;
         let dirs = runner.facilities.dirs.clone();
-        hello.results = crate::runner::jobs::stored_results(dirs, identity.container).await;
+        hello.results = crate::jobs::stored_results(dirs, identity.container).await;
         link.send(&FromRunner::Hello {
             protocol: spoken(),
             hello,
@@ -162,7 +157,7 @@ impl<'a> Session<'a> {
 
     /// Serves until the session is over. `Ok` means that the runner is to end, and that its agents
     /// have ended.
-    pub(in crate::runner) async fn serve(mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
+    pub(crate) async fn serve(mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
         let end = self.serve_until_over(shutdown).await;
         let dialer = self.dialer();
         let may_detach = dialer.facilities.uplink.protocol() >= DETACHED_VERSION;

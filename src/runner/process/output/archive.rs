@@ -14,7 +14,7 @@ const MOST_BYTES: u64 = 64 << 20;
 
 /// Directories with their sizes, oldest first. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(in crate::runner) struct Archive(Arc<Mutex<VecDeque<(PathBuf, u64)>>>);
+pub(crate) struct Archive(Arc<Mutex<VecDeque<(PathBuf, u64)>>>);
 
 impl Archive {
     /// Takes a log that nobody writes any more. Blocks.

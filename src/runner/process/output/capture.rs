@@ -44,7 +44,7 @@ const LINE_WAIT: u16 = 1_000;
 const DRAIN: Duration = Duration::from_secs(15);
 
 /// The copying of one program's output.
-pub(in crate::runner) struct Capture {
+pub(crate) struct Capture {
     done: mpsc::Receiver<LogWriter>,
     draining: Arc<AtomicBool>,
 }

@@ -16,7 +16,7 @@ const MARKERS: &str = ".changed";
 
 /// The file that marks one log as changed.
 #[derive(Debug)]
-pub(in crate::runner) struct ChangeMarker(Option<PathBuf>);
+pub(crate) struct ChangeMarker(Option<PathBuf>);
 
 impl ChangeMarker {
     pub fn of(log: &Path) -> Self {

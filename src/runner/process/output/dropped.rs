@@ -32,7 +32,7 @@ fn read(dir: &Path) -> u64 {
 
 /// Follows the count of one log. Blocks.
 #[derive(Debug)]
-pub(in crate::runner) struct Dropped {
+pub(crate) struct Dropped {
     dir: PathBuf,
     seen: u64,
 }

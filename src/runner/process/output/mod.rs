@@ -26,7 +26,7 @@ mod write;
 
 use bytes::Bytes;
 
-pub(in crate::runner) use self::{
+pub(crate) use self::{
     archive::Archive,
     capture::Capture,
     changed::ChangeMarker,

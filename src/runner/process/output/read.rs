@@ -20,7 +20,7 @@ const HEAD_BYTES: usize = 48;
 
 /// A place in a log.
 #[derive(Debug)]
-pub(in crate::runner) struct LogReader {
+pub(crate) struct LogReader {
     dir: PathBuf,
     /// The rotated file, then the current one.
     files: VecDeque<BufReader<File>>,
@@ -148,7 +148,7 @@ pub(super) fn last_lines(dir: &Path) -> Vec<OutputLine> {
 }
 
 /// The last thing that the last process said on standard error, or else on standard output.
-pub(in crate::runner) fn last_words(dir: &Path) -> Option<String> {
+pub(crate) fn last_words(dir: &Path) -> Option<String> {
     let lines = last_lines(dir);
     let own = lines
         .iter()
@@ -161,6 +161,6 @@ pub(in crate::runner) fn last_words(dir: &Path) -> Option<String> {
 }
 
 /// Changes whenever something is written.
-pub(in crate::runner) fn last_written(dir: &Path) -> Option<SystemTime> {
+pub(crate) fn last_written(dir: &Path) -> Option<SystemTime> {
     fs::metadata(dir.join(CURRENT)).ok()?.modified().ok()
 }

@@ -24,8 +24,8 @@ use super::{
     tail::{self, Position},
 };
 use crate::{
+    blocking,
     model::{MAX_TAIL_CHUNKS, PlacementId, ReplicaId, TailChunk},
-    runner::blocking,
     task::spawn_boxed,
 };
 
@@ -134,7 +134,7 @@ impl Queue {
 
 /// Tracks what the managers have received of each log. It lives as long as the runner.
 #[derive(Debug)]
-pub(in crate::runner) struct TailUploader {
+pub(crate) struct TailUploader {
     logs: PathBuf,
     queue: Mutex<Queue>,
     has_work: Notify,
@@ -288,7 +288,7 @@ fn read_batch(logs: &Path, turns: Vec<Turn>) -> (Vec<Turn>, Vec<TailChunk>) {
 
 /// A session's end of the upload. Dropping it stops the upload.
 #[derive(Debug)]
-pub(in crate::runner) struct TailUpload {
+pub(crate) struct TailUpload {
     uploader: Arc<TailUploader>,
     batches: mpsc::Receiver<Vec<TailChunk>>,
     acknowledged: Arc<Notify>,

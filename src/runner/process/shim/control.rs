@@ -26,7 +26,7 @@ const BATCH: usize = 64;
 
 /// How a program is stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runner) struct StopPolicy {
+pub(crate) struct StopPolicy {
     pub signal: ProcessSignal,
     pub grace: Duration,
     /// Whether the process group gets the signal only after the main process has exited.
@@ -34,7 +34,7 @@ pub(in crate::runner) struct StopPolicy {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(in crate::runner) enum Request {
+pub(crate) enum Request {
     /// Sets the policy for stops that the shim starts itself.
     Configure(StopPolicy),
     /// Stops the program. A repeat sends no second signal and does not extend the grace period.
@@ -57,7 +57,7 @@ impl Request {
 }
 
 /// Creates the socket for a new shim. Requests are queued until the shim has started.
-pub(in crate::runner) fn bind(dir: &Path) -> io::Result<UnixDatagram> {
+pub(crate) fn bind(dir: &Path) -> io::Result<UnixDatagram> {
     let path = dir.join(SOCKET);
     // If an old socket cannot be removed, `bind` fails.
     let _ = fs::remove_file(&path);

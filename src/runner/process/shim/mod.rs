@@ -20,8 +20,8 @@
 //!
 //! All signals are blocked and read one at a time: there are no signal handlers and no async runtime.
 
-pub(in crate::runner) mod control;
-pub(in crate::runner) mod signals;
+pub(crate) mod control;
+pub(crate) mod signals;
 mod watch;
 
 use std::{
@@ -57,11 +57,11 @@ use super::{
     stray,
 };
 use crate::{
-    model::OutputLine,
-    runner::liveness::{
+    liveness::{
         boot_instant::{Alarm, BootInstant},
         deadline::LeaseEnd,
     },
+    model::OutputLine,
 };
 
 /// From the runner: kill everything. From anybody else it is a signal like others.
@@ -75,7 +75,7 @@ const BY_SIGNAL: i32 = 128;
 
 /// Starts the program and keeps it until nothing of it is left; then ends as it ended. One that has
 /// a lease is killed when that is over, and not started then.
-pub(in crate::runner) fn run(
+pub(crate) fn run(
     runner: Pid,
     options: &Options,
     program: &OsStr,

@@ -11,7 +11,7 @@ use nix::{
 
 use crate::{
     model::{AgentSpec, ProcessSignal},
-    runner::process::stray,
+    process::stray,
 };
 
 /// The variable in a spec's `env` that selects the [`Scope`]. Unlike a field, it can be set before a cluster is upgraded.
@@ -23,7 +23,7 @@ const SHELLS: [&str; 6] = ["sh", "ash", "bash", "dash", "ksh", "zsh"];
 const MAX_SEARCHED: usize = 64;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::runner) enum Scope {
+pub(crate) enum Scope {
     /// The stop signal goes to the process group, and the others to the main process.
     #[default]
     Mixed,
@@ -46,7 +46,7 @@ impl Scope {
     }
 }
 
-pub(in crate::runner) fn os_signal(signal: ProcessSignal) -> Signal {
+pub(crate) fn os_signal(signal: ProcessSignal) -> Signal {
     match signal {
         ProcessSignal::Term => Signal::SIGTERM,
         ProcessSignal::Int => Signal::SIGINT,

@@ -27,7 +27,7 @@ use super::{
     control::{Control, Request, StopPolicy},
     signals::{self, os_signal},
 };
-use crate::runner::{
+use crate::{
     liveness::boot_instant::BootInstant,
     process::{
         program::ending,

@@ -42,7 +42,7 @@ const PREFIX: &str = "QUORATE_";
 
 /// What tells all processes of one container, or of one placement in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runner) struct Mark {
+pub(crate) struct Mark {
     /// What stands in their environments.
     entries: Vec<String>,
     /// Users that only they are, but for processes of other runners on this machine, which have shims of their own.
@@ -52,19 +52,19 @@ pub(in crate::runner) struct Mark {
 }
 
 impl Mark {
-    pub(in crate::runner) fn of_container(container: ContainerId) -> Self {
+    pub(crate) fn of_container(container: ContainerId) -> Self {
         Self::new(format!("QUORATE_CONTAINER={container}"))
     }
 
     /// Its replica may have another one here, while a roll-out hands it over.
-    pub(in crate::runner) fn of_placement(container: ContainerId, placement: PlacementId) -> Self {
+    pub(crate) fn of_placement(container: ContainerId, placement: PlacementId) -> Self {
         let mut mark = Self::of_container(container);
         mark.entries.push(format!("QUORATE_PLACEMENT={placement}"));
         mark
     }
 
     /// Of what one start of a runner asks for its version.
-    pub(in crate::runner) fn of_look(boot: u64) -> Self {
+    pub(crate) fn of_look(boot: u64) -> Self {
         Self::new(format!("QUORATE_LOOK={boot}"))
     }
 
@@ -84,18 +84,18 @@ impl Mark {
     }
 
     /// Without these shims and their agents.
-    pub(in crate::runner) fn sparing(self, spared: Vec<i32>) -> Self {
+    pub(crate) fn sparing(self, spared: Vec<i32>) -> Self {
         Self { spared, ..self }
     }
 
     /// With the users that only these processes have.
-    pub(in crate::runner) fn with_users(mut self, users: impl IntoIterator<Item = u32>) -> Self {
+    pub(crate) fn with_users(mut self, users: impl IntoIterator<Item = u32>) -> Self {
         self.users.extend(users);
         self
     }
 
     /// Words such as `QUORATE_LOOK=1`: the variables that make the mark.
-    pub(in crate::runner) fn entries(&self) -> &[String] {
+    pub(crate) fn entries(&self) -> &[String] {
         &self.entries
     }
 
@@ -238,14 +238,14 @@ fn user(process: &Path) -> Option<u32> {
 }
 
 /// All users that some process is.
-pub(in crate::runner) fn users(proc: &Path) -> BTreeSet<u32> {
+pub(crate) fn users(proc: &Path) -> BTreeSet<u32> {
     let all = fs::read_dir(proc).into_iter().flatten().flatten();
     all.filter_map(|entry| user(&entry.path())).collect()
 }
 
 /// Kills what carries the mark and what descends from it, but not this process, until nothing is left.
 /// Gives how many were killed. Blocks.
-pub(in crate::runner) fn sweep(mark: &Mark) -> usize {
+pub(crate) fn sweep(mark: &Mark) -> usize {
     static CENSUSES: LazyLock<ProcessScanner> = LazyLock::new(ProcessScanner::default);
     let proc = Path::new("/proc");
     let (begin, mut complained, mut all) = (Instant::now(), false, 0);
@@ -291,7 +291,7 @@ pub(super) fn kill_descendants(proc: &Path) {
 ///
 /// All shims of a container ask at the same moment when its lease ends. They follow the kernel's lists of children, because
 /// a look at all processes by each of them would stall the machine. Only a kernel without `CONFIG_PROC_CHILDREN` needs that.
-pub(in crate::runner) fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
+pub(crate) fn visit_descendants(proc: &Path, root: i32, mut visit: impl FnMut(i32)) {
     if proc.join(format!("{root}/task/{root}/children")).exists() {
         let (mut next, mut known) = (children(proc, root), BTreeSet::from([root]));
         while let Some(pid) = next.pop() {

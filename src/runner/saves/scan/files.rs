@@ -16,8 +16,8 @@ use rustix::{
 
 use crate::{
     model::save::MAX_SAVE_ENTRIES,
-    runner::saves::draft::Draft,
     save_format::{BLOCK_BYTES, BlockId, HOLE},
+    saves::draft::Draft,
 };
 
 /// Small enough to stay in the processor's cache until it is hashed.
@@ -53,7 +53,7 @@ impl Stamp {
     }
 }
 
-pub(in crate::runner) fn open_root(root: &Path) -> io::Result<File> {
+pub(crate) fn open_root(root: &Path) -> io::Result<File> {
     File::options()
         .read(true)
         .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_DIRECTORY)
@@ -68,17 +68,13 @@ pub(super) fn present<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>>
     }
 }
 
-pub(in crate::runner) fn stat(parent: &File, name: &OsStr) -> io::Result<Option<(FileType, Stat)>> {
+pub(crate) fn stat(parent: &File, name: &OsStr) -> io::Result<Option<(FileType, Stat)>> {
     let stat = present(statat(parent, name, AtFlags::SYMLINK_NOFOLLOW))?;
     Ok(stat.map(|stat| (FileType::from_raw_mode(stat.st_mode), stat)))
 }
 
 /// Opens an entry if it has this type.
-pub(in crate::runner) fn open(
-    parent: &File,
-    name: &OsStr,
-    kind: FileType,
-) -> io::Result<Option<(File, Stat)>> {
+pub(crate) fn open(parent: &File, name: &OsStr, kind: FileType) -> io::Result<Option<(File, Stat)>> {
     let mut flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     flags.set(OFlags::DIRECTORY, kind == FileType::Directory);
     let Some(file) = present(openat(parent, name, flags, Mode::empty()))? else {
@@ -89,10 +85,7 @@ pub(in crate::runner) fn open(
 }
 
 /// Opens the directory that has `path`, and returns it with the entry's name.
-pub(in crate::runner) fn open_parent<'a>(
-    root: &File,
-    path: &'a Path,
-) -> io::Result<Option<(File, &'a OsStr)>> {
+pub(crate) fn open_parent<'a>(root: &File, path: &'a Path) -> io::Result<Option<(File, &'a OsStr)>> {
     let mut parent = root.try_clone()?;
     for name in path.parent().into_iter().flatten() {
         let Some((next, _)) = open(&parent, name, FileType::Directory)? else {
@@ -104,7 +97,7 @@ pub(in crate::runner) fn open_parent<'a>(
 }
 
 /// The sorted names in a directory, up to one more than the limit.
-pub(in crate::runner) fn list(dir: &File) -> io::Result<Vec<OsString>> {
+pub(crate) fn list(dir: &File) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in present(Dir::read_from(dir))?
         .into_iter()
@@ -136,7 +129,7 @@ pub(super) fn is_sqlite_index(parent: &File, name: &OsStr) -> bool {
 }
 
 /// Whether a file starts with the [header](https://www.sqlite.org/fileformat.html#magic_header_string) of an SQLite database.
-pub(in crate::runner) fn is_sqlite(parent: &File, name: &OsStr) -> bool {
+pub(crate) fn is_sqlite(parent: &File, name: &OsStr) -> bool {
     let database =
         Some(name).filter(|name| matches!(stat(parent, name), Ok(Some((FileType::RegularFile, _)))));
     let (file, mut header) = (

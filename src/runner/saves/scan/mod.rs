@@ -3,7 +3,7 @@
 //! The program may change the directory meanwhile. That never fails a scan: it raises events, and the next scan corrects the draft.
 //! Sockets, pipes and devices are left out, and each name of a hard link is a file of its own.
 
-pub(in crate::runner) mod files;
+pub(crate) mod files;
 mod regular;
 
 use std::{
@@ -24,12 +24,10 @@ use self::files::Stamp;
 use super::{draft::Draft, watch::Subscription};
 use crate::{
     archive::{DIRECTORY_MODES, MAX_PATH_BYTES},
-    runner::{
-        checkpoints::flush::Flush,
-        kept::{
-            index::DELETED,
-            scope::{CACHE_TAG, Scope},
-        },
+    checkpoints::flush::Flush,
+    kept::{
+        index::DELETED,
+        scope::{CACHE_TAG, Scope},
     },
     save_format::{Entry, Owner},
 };

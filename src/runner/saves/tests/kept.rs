@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    model::{AgentSpec, BundleId, Mount, MountKind},
-    runner::kept::{
+    kept::{
         layout::{self, Layout},
         scope::Scope,
         volumes::Volume,
     },
+    model::{AgentSpec, BundleId, Mount, MountKind},
     save_format::{self, Entry},
 };
 

@@ -32,7 +32,7 @@ use crate::{
         digest,
         save::{Segment, SegmentRead},
     },
-    runner::process::shims::{Membership, Shims},
+    process::shims::{Membership, Shims},
     save_format::{Catalog, Export, Fold, Source, Tree},
 };
 

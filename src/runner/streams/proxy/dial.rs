@@ -23,20 +23,16 @@ use tokio::{
 use tokio_util::either::Either;
 
 use super::{Endpoint, Proxy, owner};
-use crate::{model::ProxyError, runner::blocking};
+use crate::{blocking, model::ProxyError};
 
 /// The time limit for a connection. The manager waits longer.
 const CONNECT: Duration = Duration::from_secs(3);
 
-pub(in crate::runner) type Socket = Either<TcpStream, UnixStream>;
+pub(crate) type Socket = Either<TcpStream, UnixStream>;
 
 impl Proxy {
     /// Connects to a process at `port`. Without one, it tries the process's socket and then the port that the runner chose for it.
-    pub(in crate::runner) async fn dial(
-        &self,
-        endpoint: &Endpoint,
-        port: Option<u16>,
-    ) -> Result<Socket, ProxyError> {
+    pub(crate) async fn dial(&self, endpoint: &Endpoint, port: Option<u16>) -> Result<Socket, ProxyError> {
         if let Some(port) = port {
             return Ok(Either::Left(self.to_port_of(endpoint, port).await?));
         }
@@ -82,7 +78,7 @@ impl Proxy {
 }
 
 /// Connects to 127.0.0.1, or else to ::1: a server that listens on `localhost` may have bound either.
-pub(in crate::runner) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
+pub(crate) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
     match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
         Ok(stream) => Ok(stream),
         Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))

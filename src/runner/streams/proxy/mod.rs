@@ -28,29 +28,29 @@ use tokio::{
 use tokio_util::{either::Either, sync::CancellationToken};
 
 use self::dial::to_port;
-pub(in crate::runner) use self::dial::{Socket, to_loopback};
+pub(crate) use self::dial::{Socket, to_loopback};
 use crate::{
+    agents::{
+        activity::{ActivityMeter, InFlight},
+        inputs::InputFiles,
+    },
     http::{
         Body, Problem, Request, Response,
         path::name_in,
         proxy::{GATEWAY_IDLE, Outbound, splice_for_gateway, vouched},
     },
+    hub::AgentHub,
+    isolation::account::Account,
+    liveness::lease::Lease,
     model::{
         GATEWAY_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall,
         ProxyError, ProxyPeer, ProxyTarget, Revision, RunnerCall,
     },
-    runner::{
-        agents::activity::{ActivityMeter, InFlight},
-        agents::inputs::InputFiles,
-        hub::AgentHub,
-        isolation::account::Account,
-        liveness::lease::Lease,
-        sync::{Gate, Held},
-    },
+    sync::{Gate, Held},
     wire::{self, WireError, streams::Stream},
 };
 
-pub(in crate::runner) const PATH: &str = "/v1/agents/";
+pub(crate) const PATH: &str = "/v1/agents/";
 
 /// In a placement's memory: the directory that is the agent's own, and the socket that it may make there.
 const DIR: &str = "listen";
@@ -67,7 +67,7 @@ const CHECK: Duration = Duration::from_millis(20);
 
 /// How a call reached the manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runner) enum Via {
+pub(crate) enum Via {
     Api,
     /// The manager names the calling agent in a frame.
     Agent,
@@ -78,7 +78,7 @@ pub(in crate::runner) enum Via {
 ///
 /// # Errors
 /// When the directory can't be made.
-pub(in crate::runner) fn prepare(memory: &Path, owner: Option<Account>) -> io::Result<(String, OsString)> {
+pub(crate) fn prepare(memory: &Path, owner: Option<Account>) -> io::Result<(String, OsString)> {
     let dir = memory.join(DIR);
     DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
     lchown(
@@ -90,7 +90,7 @@ pub(in crate::runner) fn prepare(memory: &Path, owner: Option<Account>) -> io::R
 }
 
 /// One process, as the proxy knows it.
-pub(in crate::runner) struct Endpoint {
+pub(crate) struct Endpoint {
     epoch: watch::Receiver<Revision>,
     lease: Option<Lease>,
     gate: Gate,
@@ -109,7 +109,7 @@ pub(in crate::runner) struct Endpoint {
 
 impl Endpoint {
     /// An exclusive agent has a `lease`.
-    pub(in crate::runner) fn new(
+    pub(crate) fn new(
         files: &InputFiles,
         chosen_port: Option<u16>,
         epoch: watch::Receiver<Revision>,
@@ -141,7 +141,7 @@ impl Endpoint {
 
     /// Refuses new calls, and waits for those in flight. Only the gateway's get the whole `grace`, because it ends them itself in an
     /// emergency stop. They do not when the runner is `exiting`, which leaves little time for the process itself.
-    pub(in crate::runner) async fn drain(&self, grace: Duration, exiting: &CancellationToken) {
+    pub(crate) async fn drain(&self, grace: Duration, exiting: &CancellationToken) {
         let _ = timeout(grace.min(DRAIN), self.activity.drain()).await;
         let finished = async {
             while self.has_gateway_calls() {
@@ -152,7 +152,7 @@ impl Endpoint {
     }
 
     /// Passes a request of this process on to the agent that its path names.
-    pub(in crate::runner) async fn call(
+    pub(crate) async fn call(
         &self,
         hub: &AgentHub,
         request: Request<()>,
@@ -215,7 +215,7 @@ fn place(places: &Arc<Semaphore>, who: &str, most: u32) -> Result<OwnedSemaphore
 }
 
 /// The processes of a runner that can be called, and the places for the calls that they make.
-pub(in crate::runner) struct Proxy {
+pub(crate) struct Proxy {
     endpoints: Mutex<BTreeMap<PlacementId, Arc<Endpoint>>>,
     made: Arc<Semaphore>,
     taken: Semaphore,
@@ -239,17 +239,17 @@ struct Connected {
 }
 
 impl Proxy {
-    pub(in crate::runner) fn endpoints(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Endpoint>>> {
+    pub(crate) fn endpoints(&self) -> MutexGuard<'_, BTreeMap<PlacementId, Arc<Endpoint>>> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a call from the API or from an agent, unless the container has too many.
-    pub(in crate::runner) fn admit(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) fn admit(&self) -> Option<SemaphorePermit<'_>> {
         self.taken.try_acquire().ok()
     }
 
     /// Says whether the target is reached, and carries the bytes.
-    pub(in crate::runner) async fn serve(
+    pub(crate) async fn serve(
         &self,
         mut stream: Stream,
         target: ProxyTarget,

@@ -13,7 +13,7 @@ use nix::{
     sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket},
 };
 
-use crate::runner::blocking;
+use crate::blocking;
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 

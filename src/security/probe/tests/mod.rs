@@ -20,10 +20,7 @@ use super::{
     message::{ProbeFollowUp, ProbeHello, ProbeReply, Refusal, Reply, read, write},
     *,
 };
-use crate::{
-    destinations::Destinations,
-    security::{self, Fingerprint, JoinToken, Leaf},
-};
+use crate::{Fingerprint, JoinToken, Leaf, destinations::Destinations};
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -32,9 +29,9 @@ fn ca(byte: u8) -> Fingerprint {
 }
 
 fn key() -> Leaf {
-    security::install_crypto();
+    crate::install_crypto();
     let dir = tempfile::tempdir().unwrap();
-    security::probe_key(dir.path()).unwrap()
+    crate::probe_key(dir.path()).unwrap()
 }
 
 /// A runner at a port, and what it was invited to.
@@ -54,9 +51,9 @@ impl Drop for Runner {
 
 impl Runner {
     async fn start(address: &str, token: Option<JoinToken>, ca: Option<Fingerprint>) -> Self {
-        security::install_crypto();
+        crate::install_crypto();
         let keeps = tempfile::tempdir().unwrap();
-        let leaf = security::probe_key(keeps.path()).unwrap();
+        let leaf = crate::probe_key(keeps.path()).unwrap();
         let key = leaf.fingerprint().unwrap();
         let host = Host {
             name: "box".parse().unwrap(),
@@ -100,7 +97,7 @@ async fn serve<F: Future<Output = ()> + Send + 'static>(
 ) -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind(address).await.unwrap();
     let place = listener.local_addr().unwrap();
-    let acceptor = TlsAcceptor::from(security::probe_server(&leaf).unwrap());
+    let acceptor = TlsAcceptor::from(crate::probe_server(&leaf).unwrap());
     let task = tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
@@ -209,8 +206,8 @@ async fn a_scanner_without_the_token_moves_nothing() {
 
 async fn dialled(place: SocketAddr) -> tokio_rustls::client::TlsStream<TcpStream> {
     let stream = TcpStream::connect(place).await.unwrap();
-    let connector = TlsConnector::from(security::probe_client().unwrap());
-    connector.connect(security::manager_name(), stream).await.unwrap()
+    let connector = TlsConnector::from(crate::probe_client().unwrap());
+    connector.connect(crate::manager_name(), stream).await.unwrap()
 }
 
 async fn greet(stream: &mut tokio_rustls::client::TlsStream<TcpStream>, protocol: Versions) -> ProbeReply {
@@ -226,7 +223,7 @@ async fn a_proof_that_is_passed_on_proves_nothing() {
     let token = JoinToken::generate(ca(1)).unwrap();
     let runner = Runner::start("127.0.0.1:0", Some(token.clone()), None).await;
     let there = runner.place;
-    for shown in [key(), security::probe_key(runner.keeps.path()).unwrap()] {
+    for shown in [key(), crate::probe_key(runner.keeps.path()).unwrap()] {
         let passed = Arc::new(Mutex::new(0));
         let count = passed.clone();
         let (place, task) = serve("127.0.0.1:0", shown, move |mut near| {
@@ -328,7 +325,7 @@ async fn a_candidate_is_invited_by_its_key_into_the_cluster_it_knows() {
 #[tokio::test]
 async fn the_key_stays_the_same() {
     let dir = tempfile::tempdir().unwrap();
-    let first = security::probe_key(dir.path()).unwrap().fingerprint();
-    assert_eq!(security::probe_key(dir.path()).unwrap().fingerprint(), first);
+    let first = crate::probe_key(dir.path()).unwrap().fingerprint();
+    assert_eq!(crate::probe_key(dir.path()).unwrap().fingerprint(), first);
     assert_ne!(key().fingerprint(), first);
 }

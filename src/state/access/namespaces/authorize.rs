@@ -10,6 +10,8 @@ use std::{borrow::Cow, fmt::Display, sync::Arc};
 
 use super::caller_tokens::is_caller;
 use crate::{
+    State,
+    agents::rollback,
     command::{
         AgentCommand, AgentEdit, BundleCommand, CheckpointCommand, ClusterCommand, Command, ConfigCommand,
         HubCommand, KeyCommand, MigrationCommand, Move, Rejection, SecretCommand, SsoCommand,
@@ -18,7 +20,6 @@ use crate::{
         Agent, AgentId, AgentSpec, Desired, InputKey, MigrationCause, Name, Namespace, ObjectKind, Scope,
         hub::{Address, MailboxId, TopicPattern},
     },
-    state::{State, agents::rollback},
 };
 
 type Verdict = Result<(), Rejection>;
@@ -44,7 +45,7 @@ fn found(is_visible: bool, kind: ObjectKind, name: impl Display) -> Verdict {
 impl State {
     /// Checks a command for a scope. It returns the command without the foreign dead letters that it names, which are skipped like
     /// those that do not exist.
-    pub(in crate::state) fn authorize<'c>(
+    pub(crate) fn authorize<'c>(
         &self,
         scope: &Scope,
         command: &'c Command,
@@ -100,7 +101,7 @@ impl State {
     }
 
     /// Those of these numbers that belong to dead letters in a scope.
-    pub(in crate::state) fn own_dead_letters(&self, scope: &Scope, numbers: &[u64]) -> Vec<u64> {
+    pub(crate) fn own_dead_letters(&self, scope: &Scope, numbers: &[u64]) -> Vec<u64> {
         let is_own = |number: &u64| {
             self.dead_letter(*number)
                 .is_some_and(|dead| scope.covers_address(&dead.address))

@@ -4,9 +4,9 @@
 //! agent that it can call.
 
 use crate::{
+    MAX_TOKENS, State,
     command::Rejection,
     model::{Role, Scope, Token, TokenId, hub::AddressPattern, name_prefix},
-    state::{MAX_TOKENS, State},
 };
 
 /// The most caller tokens that a namespace's operators can create.

@@ -17,11 +17,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::owned;
 use crate::{
+    State,
     model::{
         Agent, AgentId, AgentSpec, Namespace, NamespaceGrant,
         hub::{CLUSTER_TOKEN, MailboxId},
     },
-    state::State,
 };
 
 const USER_WITHDRAWN: &str = "its user was withdrawn from its namespace";
@@ -66,7 +66,7 @@ impl State {
 
     /// Restores the withdrawn grants that an accepted update has added to the `earlier` spec, or that are allowed by now. Only a token
     /// of the whole cluster can add one that is not allowed. An update that merely keeps such a grant does not restore it.
-    pub(in crate::state) fn restore_added_grants(&mut self, id: AgentId, earlier: &AgentSpec) {
+    pub(crate) fn restore_added_grants(&mut self, id: AgentId, earlier: &AgentSpec) {
         let Some(agent) = self.agent(id).filter(|one| !one.withdrawn.is_empty()).cloned() else {
             return;
         };

@@ -15,9 +15,9 @@
 
 mod authorize;
 mod caller_tokens;
-pub(in crate::state) mod grants;
+pub(crate) mod grants;
 mod quota;
-pub(in crate::state) mod reads;
+pub(crate) mod reads;
 mod spec;
 mod tenants;
 mod uploads;
@@ -27,15 +27,15 @@ use std::{ops::Bound, sync::Arc};
 
 use imbl::OrdMap;
 
-pub(in crate::state) use self::{uploads::Upload, usage::Holdings};
+pub(crate) use self::{uploads::Upload, usage::Holdings};
 use crate::{
+    Decision, State,
     command::{NamespaceCommand, Outcome, Precondition, Rejection},
     model::{
         Event, MAX_NAMESPACES, Name, Namespace, NamespaceName, NamespaceSpec, Role, Token,
         hub::{CLUSTER_TOKEN, MailboxId},
         name_prefix,
     },
-    state::{Decision, State},
 };
 
 fn missing(name: &NamespaceName) -> Rejection {
@@ -60,7 +60,7 @@ fn owned<'a, V: Clone>(
 }
 
 impl State {
-    pub(in crate::state) fn decide_namespace(&mut self, command: &NamespaceCommand) -> Decision {
+    pub(crate) fn decide_namespace(&mut self, command: &NamespaceCommand) -> Decision {
         match command {
             NamespaceCommand::Put {
                 name,
@@ -143,13 +143,13 @@ impl State {
     }
 
     /// Checks that all of these namespaces exist.
-    pub(in crate::state) fn check_scope_exists(&self, names: &[NamespaceName]) -> Result<(), Rejection> {
+    pub(crate) fn check_scope_exists(&self, names: &[NamespaceName]) -> Result<(), Rejection> {
         let unknown = names.iter().find(|name| !self.namespaces.contains_key(*name));
         unknown.map_or(Ok(()), |name| Err(missing(name)))
     }
 
     /// Checks the namespaces of a new token.
-    pub(in crate::state) fn check_token_scope(&self, token: &Token) -> Result<(), Rejection> {
+    pub(crate) fn check_token_scope(&self, token: &Token) -> Result<(), Rejection> {
         if !token.namespaces.is_cluster() && !matches!(token.role, Role::Operator | Role::Viewer) {
             return Err(Rejection::Busy(
                 "only a token with the role `operator` or `viewer` can be limited to namespaces".into(),
@@ -167,7 +167,7 @@ impl State {
     }
 
     /// The namespace of a mailbox's agent or inbox. Replies are kept for a short time, and belong to none.
-    pub(in crate::state) fn namespace_of_mailbox(&self, id: &MailboxId) -> Option<&Arc<Namespace>> {
+    pub(crate) fn namespace_of_mailbox(&self, id: &MailboxId) -> Option<&Arc<Namespace>> {
         if self.namespaces.is_empty() {
             return None;
         }
@@ -180,7 +180,7 @@ impl State {
     }
 
     /// Whether a subscriber gets an event. In a namespace it gets only that namespace's events, unless `reach` has `cluster`.
-    pub(in crate::state) fn may_receive_event(&self, id: &MailboxId, event: &Event) -> bool {
+    pub(crate) fn may_receive_event(&self, id: &MailboxId, event: &Event) -> bool {
         self.namespace_of_mailbox(id).is_none_or(|namespace| {
             namespace.reaches(CLUSTER_TOKEN) || event.owner().is_some_and(|name| namespace.name.owns(name))
         })
@@ -192,7 +192,7 @@ impl State {
     }
 
     /// The first invariant of namespaces that does not hold. Their usage is checked with the other indexes.
-    pub(in crate::state) fn namespace_violation(&self) -> Option<&'static str> {
+    pub(crate) fn namespace_violation(&self) -> Option<&'static str> {
         let exists = |name: &NamespaceName| self.namespaces.contains_key(name);
         let mut tenants = self.tenants.iter();
         let mut uploads = self.uploads.iter();

@@ -9,12 +9,12 @@ use imbl::{OrdMap, Vector};
 
 use super::{Holdings, owned};
 use crate::{
+    Mailbox, State,
     model::{
         Agent, AgentState, Config, Event, EventId, Migration, MigrationId, Name, Namespace, NamespaceName,
         NamespaceUsage, Scope, Secret,
         hub::{DeadLetter, MailboxId, TopicPattern},
     },
-    state::{Mailbox, State},
 };
 
 /// The objects of one kind that have a namespace's prefix.

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use super::owned;
 use crate::{
+    State,
     model::{
         Agent, AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
         Placement, Scope, split_image_key,
     },
-    state::State,
 };
 
 fn needs_tenant(container: &Container) -> bool {
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// Records the tenant of a container in which an agent is being placed.
-    pub(in crate::state) fn claim_container(&mut self, agent: AgentId, id: ContainerId) {
+    pub(crate) fn claim_container(&mut self, agent: AgentId, id: ContainerId) {
         if !self.namespaces.is_empty() && self.container(id).is_some_and(|one| self.awaits_tenant(one)) {
             let namespace = self
                 .agent(agent)

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    State,
+    cluster::quota::Shared,
     command::Rejection,
     model::{BundleId, NamespaceName, Revision, Scope, named::named},
-    state::{State, cluster::quota::Shared},
 };
 
 /// The most scopes that are recorded for one bundle. The oldest one is dropped, and has to upload the bundle again.
@@ -20,7 +21,7 @@ const MAX_SENDERS: usize = 64;
 /// The progress of scoped uploads of one bundle.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub(in crate::state) struct Upload {
+pub(crate) struct Upload {
     /// Each scope with the number of leading bytes that it has sent, the most recent last.
     senders: Vec<(Scope, u64)>,
     /// The namespace whose quota the bundle counts against until it is first deployed.
@@ -71,7 +72,7 @@ impl State {
     }
 
     /// The incomplete upload of a scope's namespaces that has this version. A log entry writes one bundle, so versions are unique.
-    pub(in crate::state) fn upload_with_version(&self, scope: &Scope, version: Revision) -> Option<BundleId> {
+    pub(crate) fn upload_with_version(&self, scope: &Scope, version: Revision) -> Option<BundleId> {
         let holdings = scope
             .namespaces()
             .iter()
@@ -123,7 +124,7 @@ impl State {
     }
 
     /// Checks that the rest of a scoped upload takes no room that is reserved for other namespaces. `payer` is that of a new upload.
-    pub(in crate::state) fn room_for_upload(
+    pub(crate) fn room_for_upload(
         &self,
         id: BundleId,
         payer: Option<&NamespaceName>,
@@ -134,7 +135,7 @@ impl State {
         payer.map_or(Ok(()), |name| self.room_without_quota(name.as_str(), rest, quota))
     }
 
-    pub(in crate::state) fn claim_part(
+    pub(crate) fn claim_part(
         &mut self,
         scope: &Scope,
         (id, bytes): (BundleId, u64),
@@ -153,7 +154,7 @@ impl State {
     }
 
     /// Records that a scope has sent the first `sent` bytes of a bundle.
-    pub(in crate::state) fn record_upload(
+    pub(crate) fn record_upload(
         &mut self,
         scope: &Scope,
         id: BundleId,
@@ -173,7 +174,7 @@ impl State {
     }
 
     /// Ends the charge for an upload, because the bundle now counts for the agents that use it.
-    pub(in crate::state) fn settle_upload(&mut self, id: BundleId) {
+    pub(crate) fn settle_upload(&mut self, id: BundleId) {
         if self.uploads.get(&id).is_some_and(|upload| upload.payer.is_some())
             && let Some(upload) = self.uploads.get_mut(&id)
         {

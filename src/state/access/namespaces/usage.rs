@@ -9,22 +9,20 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use super::{Upload, owned};
 use crate::{
+    Mailbox, State,
+    bundles::pinned_by,
+    cluster::quota::{config_size, secret_size},
     model::{
         Agent, AgentId, AgentSpec, Bundle, BundleId, Config, Desired, Event, Migration, MigrationId, Name,
         NamespaceName, NamespaceUsage, ReplicaId, Secret,
         hub::{DeadLetter, MailboxId},
         name_prefix,
     },
-    state::{
-        Mailbox, State,
-        bundles::pinned_by,
-        cluster::quota::{config_size, secret_size},
-    },
 };
 
 /// The usage and the indexed objects of one namespace.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(in crate::state) struct Holdings {
+pub(crate) struct Holdings {
     /// With the finished jobs, and without configs and secrets. [`State::usage_in`] returns what counts towards the quotas.
     pub(super) usage: NamespaceUsage,
     /// The part of `usage` that belongs to finished jobs.
@@ -174,24 +172,24 @@ impl State {
     }
 
     /// The size of the messages of the namespace that owns a name, or zero if there is none.
-    pub(in crate::state) fn namespace_mailbox_bytes(&self, name: &str) -> u64 {
+    pub(crate) fn namespace_mailbox_bytes(&self, name: &str) -> u64 {
         self.holdings(name).map_or(0, |held| held.usage.mailbox_bytes)
     }
 
-    pub(in crate::state) fn count_agent(&mut self, agent: &Agent) {
+    pub(crate) fn count_agent(&mut self, agent: &Agent) {
         if let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name) {
             held.count_agent(agent, u64::wrapping_add, (&self.bundles, &self.uploads));
         }
     }
 
-    pub(in crate::state) fn uncount_agent(&mut self, agent: &Agent) {
+    pub(crate) fn uncount_agent(&mut self, agent: &Agent) {
         if let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name) {
             held.count_agent(agent, u64::wrapping_sub, (&self.bundles, &self.uploads));
         }
     }
 
     /// Counts a job as finished, or as running again, after one of its replicas has ended or has been revived.
-    pub(in crate::state) fn count_ended_replica(&mut self, id: ReplicaId, has_ended: bool) {
+    pub(crate) fn count_ended_replica(&mut self, id: ReplicaId, has_ended: bool) {
         if let Some(agent) = self.agents.get(&id.agent)
             && is_one_off(&agent.spec)
             && !is_stopped(agent)
@@ -209,14 +207,14 @@ impl State {
     }
 
     /// Counts the creation, replacement or deletion of a config.
-    pub(in crate::state) fn count_config(&mut self, name: &str, old: Option<&Config>, new: Option<&Config>) {
+    pub(crate) fn count_config(&mut self, name: &str, old: Option<&Config>, new: Option<&Config>) {
         if let Some(held) = entry(&mut self.index.namespaces, name) {
             held.config_bytes = held.config_bytes + new.map_or(0, config_size) - old.map_or(0, config_size);
         }
     }
 
     /// Counts the creation, replacement or deletion of a secret.
-    pub(in crate::state) fn count_secret(&mut self, name: &str, old: Option<&Secret>, new: Option<&Secret>) {
+    pub(crate) fn count_secret(&mut self, name: &str, old: Option<&Secret>, new: Option<&Secret>) {
         if let Some(held) = entry(&mut self.index.namespaces, name) {
             old.into_iter()
                 .for_each(|old| held.count_secret(old, u64::wrapping_sub));
@@ -226,7 +224,7 @@ impl State {
     }
 
     /// Counts a change in the memory of an agent's keys and timers.
-    pub(in crate::state) fn count_key_memory(&mut self, agent: AgentId, before: u64, after: u64) {
+    pub(crate) fn count_key_memory(&mut self, agent: AgentId, before: u64, after: u64) {
         if before != after
             && !self.namespaces.is_empty()
             && let Some(agent) = self.agents.get(&agent)
@@ -237,7 +235,7 @@ impl State {
     }
 
     /// Counts a change in the size of an agent's checkpoints or states. It does nothing once the agent is deleted.
-    pub(in crate::state) fn count_data(&mut self, agent: AgentId, before: u64, after: u64) {
+    pub(crate) fn count_data(&mut self, agent: AgentId, before: u64, after: u64) {
         if before != after
             && !self.namespaces.is_empty()
             && let Some(agent) = self.agents.get(&agent)
@@ -248,7 +246,7 @@ impl State {
     }
 
     /// Counts a change in the size of a mailbox.
-    pub(in crate::state) fn count_mailbox(&mut self, id: &MailboxId, before: u64, after: u64) {
+    pub(crate) fn count_mailbox(&mut self, id: &MailboxId, before: u64, after: u64) {
         if before != after
             && let Some(name) = self.namespace_of_mailbox(id).map(|one| one.name.clone())
             && let Some(held) = self.index.namespaces.get_mut(&name)
@@ -257,7 +255,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn count_dead_letter(&mut self, dead: &DeadLetter) {
+    pub(crate) fn count_dead_letter(&mut self, dead: &DeadLetter) {
         if let Some(name) = dead.address.owner()
             && let Some(held) = entry(&mut self.index.namespaces, name)
         {
@@ -265,7 +263,7 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn uncount_dead_letter(&mut self, dead: &DeadLetter) {
+    pub(crate) fn uncount_dead_letter(&mut self, dead: &DeadLetter) {
         if let Some(name) = dead.address.owner()
             && let Some(held) = entry(&mut self.index.namespaces, name)
         {
@@ -274,24 +272,24 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn count_migration(&mut self, migration: &Migration) {
+    pub(crate) fn count_migration(&mut self, migration: &Migration) {
         if let Some(held) = entry(&mut self.index.namespaces, &migration.agent) {
             held.migrations.insert(migration.id);
         }
     }
 
-    pub(in crate::state) fn uncount_migration(&mut self, migration: &Migration) {
+    pub(crate) fn uncount_migration(&mut self, migration: &Migration) {
         if let Some(held) = entry(&mut self.index.namespaces, &migration.agent) {
             held.migrations.remove(&migration.id);
         }
     }
 
-    pub(in crate::state) fn count_event(&mut self, event: &Arc<Event>) {
+    pub(crate) fn count_event(&mut self, event: &Arc<Event>) {
         add_event(&mut self.index.namespaces, event);
     }
 
     /// Forgets the cluster's oldest event.
-    pub(in crate::state) fn uncount_event(&mut self, event: &Event) {
+    pub(crate) fn uncount_event(&mut self, event: &Event) {
         if let Some(name) = event.owner()
             && let Some(held) = entry(&mut self.index.namespaces, name)
         {
@@ -300,7 +298,7 @@ impl State {
     }
 
     /// Counts a bundle again after its size, its payer or its existence has changed.
-    pub(in crate::state) fn recount_bundle(&mut self, id: BundleId) {
+    pub(crate) fn recount_bundle(&mut self, id: BundleId) {
         let all = self.index.namespaces.iter();
         let holders = all.filter(|(_, held)| held.bundles.contains_key(&id));
         let mut names: Vec<NamespaceName> = holders.map(|(name, _)| name.clone()).collect();
@@ -313,7 +311,7 @@ impl State {
     }
 
     /// Counts what some namespaces hold, from the tables. `agents` is the index of names, which the state lacks while it is loaded.
-    pub(in crate::state) fn count_holdings<'a>(
+    pub(crate) fn count_holdings<'a>(
         &self,
         names: impl IntoIterator<Item = &'a NamespaceName>,
         agents: &OrdMap<Name, AgentId>,

@@ -4,8 +4,8 @@
 //! that only an operator could bring about, because a lost container would then keep it down.
 
 use crate::{
+    ReplicaStatus, State,
     model::{Agent, AgentState, Dependency, Desired, Readiness, RolloutState, Timestamp},
-    state::{ReplicaStatus, State},
 };
 
 /// When an agent first got the process that it runs now. Scaling does not change this, and a revert takes it back.
@@ -19,7 +19,7 @@ fn changed_at(agent: &Agent) -> Timestamp {
 
 impl State {
     /// The first dependency that an agent must wait for.
-    pub(in crate::state) fn unmet_dependency<'a>(&self, agent: &'a Agent) -> Option<&'a Dependency> {
+    pub(crate) fn unmet_dependency<'a>(&self, agent: &'a Agent) -> Option<&'a Dependency> {
         agent
             .spec
             .depends_on
@@ -28,7 +28,7 @@ impl State {
     }
 
     /// Whether an agent waits for a job that is running, such as a long migration.
-    pub(in crate::state) fn awaits_running_job(&self, agent: &Agent) -> bool {
+    pub(crate) fn awaits_running_job(&self, agent: &Agent) -> bool {
         let awaited = self
             .unmet_dependency(agent)
             .filter(|one| one.until == Readiness::Completed);

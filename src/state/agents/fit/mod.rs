@@ -15,11 +15,11 @@ mod messages;
 pub use self::failure::FilterFailure;
 pub use super::topology_counts::TopologyCounts;
 use crate::{
+    State,
     model::{
         Agent, AgentId, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
         HealthStatus, Namespace, ReplicaId, Resources,
     },
-    state::State,
 };
 
 /// What an agent asks of a container. Agents that ask for the same have the same answers.

@@ -6,6 +6,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::KeyUsage;
 use crate::{
+    State, Usage,
     model::{
         Agent, AgentId, AgentSpec,
         hub::{
@@ -13,7 +14,6 @@ use crate::{
             StateValue,
         },
     },
-    state::{State, Usage},
 };
 
 /// A key may use this fraction of its mailbox, or one message of any size.
@@ -21,13 +21,13 @@ const MAILBOX_SHARES: u64 = 4;
 
 /// The usage of each key that has messages, by its series.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::state::hub) struct KeyBacklogs {
+pub(in crate::hub) struct KeyBacklogs {
     usage: OrdMap<OrderingKey, Usage>,
     numbers: OrdSet<(OrderingKey, u64)>,
 }
 
 impl KeyBacklogs {
-    pub(in crate::state::hub) fn add(&mut self, number: u64, message: &Message) {
+    pub(in crate::hub) fn add(&mut self, number: u64, message: &Message) {
         if message.post.to.key().is_some() {
             let usage = self.usage.entry(message.series).or_default();
             *usage = *usage + Usage::of(message);
@@ -35,7 +35,7 @@ impl KeyBacklogs {
         }
     }
 
-    pub(in crate::state::hub) fn remove(&mut self, number: u64, message: &Message) {
+    pub(in crate::hub) fn remove(&mut self, number: u64, message: &Message) {
         if message.post.to.key().is_none() {
             return;
         }
@@ -46,7 +46,7 @@ impl KeyBacklogs {
         self.usage.extend(left.map(|left| (message.series, left)));
     }
 
-    pub(in crate::state::hub) fn is_empty(&self) -> bool {
+    pub(in crate::hub) fn is_empty(&self) -> bool {
         self.usage.is_empty()
     }
 
@@ -56,7 +56,7 @@ impl KeyBacklogs {
     }
 
     /// The numbers of a key's messages, including the delayed ones.
-    pub(in crate::state::hub) fn numbers(&self, key: &Key) -> impl Iterator<Item = u64> + use<'_> {
+    pub(in crate::hub) fn numbers(&self, key: &Key) -> impl Iterator<Item = u64> + use<'_> {
         let series = OrderingKey::of_key(key);
         let all = self.numbers.range((series, 0)..=(series, u64::MAX));
         all.map(|(_, number)| *number)
@@ -90,7 +90,7 @@ impl State {
     }
 
     /// Whether `spec` would turn `keyed` off while the agent has keys, or messages for keys.
-    pub(in crate::state) fn strands_keys(&self, agent: &Agent, spec: &AgentSpec) -> bool {
+    pub(crate) fn strands_keys(&self, agent: &Agent, spec: &AgentSpec) -> bool {
         let mailbox = self.mailbox(&MailboxId::Agent(agent.id));
         let has_keys = self
             .key_store(agent.id)
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// Checks a message to a keyed agent against the limits on keys. Other messages pass.
-    pub(in crate::state::hub) fn admit_to_key(&self, message: &Message) -> Result<(), HubError> {
+    pub(in crate::hub) fn admit_to_key(&self, message: &Message) -> Result<(), HubError> {
         let (Address::Key(name, _) | Address::Agent(name)) = &message.post.to else {
             return Ok(());
         };
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Creates the key that an accepted message is addressed to, unless it exists.
-    pub(in crate::state::hub) fn create_key(&mut self, mailbox: &MailboxId, to: &Address) {
+    pub(in crate::hub) fn create_key(&mut self, mailbox: &MailboxId, to: &Address) {
         let (MailboxId::Agent(agent), Some(key)) = (mailbox, to.key()) else {
             return;
         };
@@ -174,7 +174,7 @@ impl State {
     }
 
     /// Adds the key's state to the delivery of a message to a key. Returns the size of that state.
-    pub(in crate::state::hub) fn attach_state(&self, mailbox: &MailboxId, delivery: &mut Delivery) -> u64 {
+    pub(in crate::hub) fn attach_state(&self, mailbox: &MailboxId, delivery: &mut Delivery) -> u64 {
         let (MailboxId::Agent(agent), Some(key)) = (mailbox, delivery.message.post.to.key()) else {
             return 0;
         };

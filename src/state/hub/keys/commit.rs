@@ -9,6 +9,7 @@ use super::{
     KeyUsage,
 };
 use crate::{
+    State,
     command::Stored,
     model::{
         Agent,
@@ -17,7 +18,6 @@ use crate::{
             MAX_TIMERS_PER_OWNER, OwnerSnapshot, SendAck, Sender, StateOwner, StateValue, Timer,
         },
     },
-    state::State,
 };
 
 /// The final value of each timer that a commit changes; `None` removes it.
@@ -77,7 +77,7 @@ impl State {
         commit.send.iter().try_for_each(|post| who.may_send(&post.to))
     }
 
-    pub(in crate::state::hub) fn commit(
+    pub(in crate::hub) fn commit(
         &mut self,
         who: &ResolvedCaller,
         commit: &Commit,

@@ -13,7 +13,7 @@ const BURST: usize = 32;
 const IN_ORDER_EVERY: u64 = 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::state::hub) struct Firings {
+pub(in crate::hub) struct Firings {
     /// All firings, including those that wait for a retry.
     numbers: OrdSet<(OrderingKey, u64)>,
     /// The deliverable series that begin and end with a firing.
@@ -22,37 +22,37 @@ pub(in crate::state::hub) struct Firings {
 }
 
 impl Firings {
-    pub(in crate::state::hub) fn add(&mut self, number: u64, message: &Message) {
+    pub(in crate::hub) fn add(&mut self, number: u64, message: &Message) {
         if message.timer.is_some() {
             self.numbers.insert((message.series, number));
             self.usage = self.usage + Usage::of(message);
         }
     }
 
-    pub(in crate::state::hub) fn remove(&mut self, number: u64, message: &Message) {
+    pub(in crate::hub) fn remove(&mut self, number: u64, message: &Message) {
         if message.timer.is_some() {
             self.numbers.remove(&(message.series, number));
             self.usage = self.usage - Usage::of(message);
         }
     }
 
-    pub(in crate::state::hub) fn contains(&self, entry: &(OrderingKey, u64)) -> bool {
+    pub(in crate::hub) fn contains(&self, entry: &(OrderingKey, u64)) -> bool {
         self.numbers.contains(entry)
     }
 
     /// The numbers of a series' firings.
-    pub(in crate::state::hub) fn of(&self, series: OrderingKey) -> impl Iterator<Item = u64> {
+    pub(in crate::hub) fn of(&self, series: OrderingKey) -> impl Iterator<Item = u64> {
         let all = self.numbers.range((series, 0)..=(series, u64::MAX));
         all.map(|(_, number)| *number)
     }
 
     /// Whether other messages go first in the delivery with this sequence number.
-    pub(in crate::state::hub) fn give_way(&self, delivery: u64) -> bool {
+    pub(in crate::hub) fn give_way(&self, delivery: u64) -> bool {
         self.ready.len() > BURST && delivery % IN_ORDER_EVERY != IN_ORDER_EVERY - 1
     }
 
     /// Whether they use half of the mailbox.
-    pub(in crate::state::hub) fn have_their_share(&self, policy: MailboxPolicy) -> bool {
+    pub(in crate::hub) fn have_their_share(&self, policy: MailboxPolicy) -> bool {
         2 * self.usage.messages >= policy.max_messages.into()
             || 2 * self.usage.bytes >= policy.max_bytes.into()
     }

@@ -8,12 +8,12 @@ use super::{
     commit::require_keyed,
 };
 use crate::{
+    Decision, State,
     command::{KeyCommand, Outcome, Precondition, Rejection, Stored},
     model::{
         Agent, AgentId, Name, ObjectKind, Timestamp,
         hub::{Extent, HubError, HubErrorKind, Key, StateOwner, StateValue},
     },
-    state::{Decision, State},
 };
 
 fn rejection(error: HubError) -> Rejection {
@@ -24,7 +24,7 @@ fn rejection(error: HubError) -> Rejection {
 }
 
 impl State {
-    pub(in crate::state::hub) fn decide_keys(&mut self, command: &KeyCommand, work: &mut Work) -> Decision {
+    pub(in crate::hub) fn decide_keys(&mut self, command: &KeyCommand, work: &mut Work) -> Decision {
         match command {
             KeyCommand::Put {
                 agent,

@@ -24,11 +24,12 @@ pub(super) use self::backlog::KeyBacklogs;
 pub use self::store::{KeyStore, KeyUsage, PackUsage, Record};
 use super::caller::listens;
 use crate::{
+    Index, State,
+    cluster::quota::Shared,
     model::{
         Agent, AgentId, ObjectKind, Timestamp,
         hub::{HubError, HubErrorKind, KeyPolicy},
     },
-    state::{Index, State, cluster::quota::Shared},
 };
 
 /// The memory that the keys, states and timers of all agents may use.
@@ -94,7 +95,7 @@ impl State {
     }
 
     /// Suspends the timers of an agent that is stopped, and resumes them when it is started.
-    pub(in crate::state) fn follow_desired(&mut self, agent: &Agent) {
+    pub(crate) fn follow_desired(&mut self, agent: &Agent) {
         let Some(wake) = self.key_store(agent.id).and_then(|store| store.wake()) else {
             return;
         };
@@ -107,7 +108,7 @@ impl State {
     }
 
     /// Removes the states and timers of an agent that is being deleted.
-    pub(in crate::state) fn drop_key_store(&mut self, agent: AgentId) {
+    pub(crate) fn drop_key_store(&mut self, agent: AgentId) {
         let Some(store) = self.key_stores.remove(&agent) else {
             return;
         };

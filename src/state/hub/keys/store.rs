@@ -14,7 +14,7 @@ use crate::{
         Blob, Revision, Timestamp,
         hub::{Extent, OwnerSnapshot, StateOwner, StateValue, Timer, VersionedState},
     },
-    state::store::table,
+    store::table,
 };
 
 /// A state up to this size always stays in memory.

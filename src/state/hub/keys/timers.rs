@@ -14,6 +14,7 @@ use super::{
     commit::TimerUpdates,
 };
 use crate::{
+    State,
     command::Firing,
     model::{
         Agent, AgentId, ReplicaId, Timestamp,
@@ -22,7 +23,6 @@ use crate::{
             Recurrence, StateOwner, Timer, TimerFiring, TimerSpec, TimerStart,
         },
     },
-    state::State,
 };
 
 /// The delay before a timer is tried again after its mailbox was full. It grows with the timer's lateness.

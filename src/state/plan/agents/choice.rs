@@ -11,11 +11,9 @@ use super::{
     score::{Score, score},
 };
 use crate::{
+    MAX_SPREAD_BY_DEFAULT, State,
+    fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
     model::{Agent, AgentSpec, Container, ContainerId, Domain, MACHINE_KEY, Replica, ReplicaId, Strategy},
-    state::{
-        MAX_SPREAD_BY_DEFAULT, State,
-        fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
-    },
 };
 
 /// The topology keys by which an agent's replicas are kept apart, the more important one first.

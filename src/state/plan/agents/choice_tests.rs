@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     command::{AgentCommand, Command, Outcome},
+    fixture::StateFixture,
     model::{AgentId, AgentState, HostInfo, Timestamp},
     plan::{Planner, explain},
-    state::fixture::StateFixture,
 };
 
 fn deploy(bench: &mut StateFixture, n: u64, mut fields: Value) {

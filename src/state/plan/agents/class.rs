@@ -12,8 +12,8 @@ use super::{
     score::{Score, score},
 };
 use crate::{
+    fit::{self, Needs},
     model::{AgentSpec, Constraints, Resources, Strategy},
-    state::fit::{self, Needs},
 };
 
 /// What agents of one class have in common.

@@ -1,10 +1,7 @@
 use proptest::prelude::{Strategy as Generator, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 use super::*;
-use crate::{
-    model::Resources,
-    state::{State, fixture::StateFixture},
-};
+use crate::{State, fixture::StateFixture, model::Resources};
 
 fn resources(cpu_millis: u64) -> Resources {
     Resources {

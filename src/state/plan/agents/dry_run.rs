@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::{
+    State,
     command::{Command, Rejection},
     model::{AgentId, MAX_REPLICAS, Scope},
     plan::Planner,
-    state::State,
 };
 
 /// The state after a command, with the replicas of an agent placed that wait then. Others that wait are left out.

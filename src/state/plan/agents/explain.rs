@@ -10,8 +10,9 @@ use super::{
     load::Load,
 };
 use crate::{
+    State,
+    fit::FilterFailure,
     model::{Agent, Container, ContainerId},
-    state::{State, fit::FilterFailure},
 };
 
 /// What speaks for or against one container.

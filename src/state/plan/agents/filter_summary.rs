@@ -1,7 +1,7 @@
 //! Summarizes the filter results of all containers in one sentence that explains why a replica is pending.
 
 use super::fleet::Fleet;
-use crate::state::fit::{self, FilterFailure, Needs};
+use crate::fit::{self, FilterFailure, Needs};
 
 /// The number of containers that each filter rejected.
 #[derive(Debug, Clone, Default)]

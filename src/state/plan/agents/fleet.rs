@@ -14,11 +14,9 @@ use super::{
     score::score,
 };
 use crate::{
+    MemoryGroup, State,
+    fit::{self, FilterFailure, Offer},
     model::{Container, Resources, Strategy},
-    state::{
-        MemoryGroup, State,
-        fit::{self, FilterFailure, Offer},
-    },
 };
 
 /// A container that takes agents.

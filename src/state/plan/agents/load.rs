@@ -1,8 +1,8 @@
 //! How full a container is.
 
 use crate::{
+    State,
     model::{Container, Resources},
-    state::State,
 };
 
 /// What an agent counts for at least, so that agents which ask for nothing spread as well.

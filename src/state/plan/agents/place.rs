@@ -26,12 +26,10 @@ use super::{
     preempt,
 };
 use crate::{
+    State,
     command::{AgentCommand, Binding, Command, Preemption},
+    fit::{self, Offer},
     model::{Agent, AgentId, ContainerId, ReplicaId, Resources, Timestamp},
-    state::{
-        State,
-        fit::{self, Offer},
-    },
 };
 
 /// Containers that are weighed one by one in a plan, about: some tens of milliseconds.

@@ -1,9 +1,10 @@
 use super::*;
 use crate::{
     command::{AgentCommand, Command, ContainerCommand, Outcome, Precondition},
+    fit::FilterFailure,
+    fixture::StateFixture,
     model::{Agent, AgentId, ContainerId, HealthStatus, HostInfo, ObservedState, Strategy},
     plan::{Verdict, explain},
-    state::{fit::FilterFailure, fixture::StateFixture},
 };
 
 fn chosen(plan: &Plan) -> Vec<(u64, u64)> {

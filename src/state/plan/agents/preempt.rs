@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    State,
+    fit::{FeasibilityChecker, FilterFailure, Offer},
     model::{Agent, Container, ContainerId, PlacementId, ReplicaId, Resources},
-    state::{
-        State,
-        fit::{FeasibilityChecker, FilterFailure, Offer},
-    },
 };
 
 /// A placement that may be displaced.

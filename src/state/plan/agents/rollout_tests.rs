@@ -3,15 +3,13 @@
 use serde_json::json;
 
 use crate::{
+    MAX_MOVING,
     command::{AgentCommand, AgentEdit, Command, MigrationCommand, PoolStep, Precondition},
+    fixture::{StateFixture, found},
     model::{AgentId, AgentState, Labels, ObservedState, POOL_LABEL, RolloutState},
     plan::{
         drains, handovers,
         migrations::tests::{POOL, demand, grow, healthy, planned, run, step, with_pool},
-    },
-    state::{
-        MAX_MOVING,
-        fixture::{StateFixture, found},
     },
 };
 

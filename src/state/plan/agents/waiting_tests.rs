@@ -6,9 +6,9 @@ use serde_json::json;
 use super::*;
 use crate::{
     command::{AgentCommand, Command, ContainerCommand, Outcome, Precondition},
+    fixture::{StateFixture, replica},
     model::{AgentId, ContainerState, Desired, HostInfo, Strategy},
     plan::{Wait, Waits},
-    state::fixture::{StateFixture, replica},
 };
 
 /// Plans on the state as it is.
@@ -168,7 +168,7 @@ proptest! {
                     bench.waiting_by(agents, strategy, zone, cpu_millis);
                 }
                 Step::Remove(n) => {
-                    let placed = bench.state.replica(crate::state::fixture::replica(n));
+                    let placed = bench.state.replica(crate::fixture::replica(n));
                     let placed = placed.and_then(|replica| replica.active);
                     let _ = bench.desire(n, Desired::Removed);
                     if let Some(placement) = placed {

@@ -7,11 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::filter_summary::FilterSummary;
 use crate::{
+    State,
+    fit::{FeasibilityChecker, FilterFailure, Needs},
     model::{Agent, Constraints, MAX_REPLICAS, NamespaceName, text::sanitize},
-    state::{
-        State,
-        fit::{FeasibilityChecker, FilterFailure, Needs},
-    },
 };
 
 /// Filters and terms that are tried for one reader, about: some milliseconds. The first agent is always looked at.
@@ -134,7 +132,7 @@ impl<'a> Waits<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::AgentId, state::fixture::StateFixture};
+    use crate::{fixture::StateFixture, model::AgentId};
 
     #[test]
     fn a_reader_gets_a_bounded_number_of_looks_and_equal_agents_share_one() {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{model::ContainerId, state::fixture::StateFixture};
+use crate::{fixture::StateFixture, model::ContainerId};
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)

@@ -89,7 +89,7 @@ pub fn judge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::ContainerId, state::fixture::StateFixture};
+    use crate::{fixture::StateFixture, model::ContainerId};
 
     const fn secs(n: u64) -> Duration {
         Duration::from_secs(n)

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::drain::target;
 use crate::{
+    State,
     model::{CallResponse, ContainerId, ContainerState, Placement, PlacementRole},
     plan::pool::could_get_container,
-    state::State,
 };
 
 /// The progress of the drain of a runner's container, and of the containers on its engine.

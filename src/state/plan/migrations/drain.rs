@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
+    State,
     command::{Command, MigrationCommand, Move},
     model::{
         AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
         text::{sanitize, without_output},
     },
     plan::agents::choice::Choice,
-    state::State,
 };
 
 /// Between a migration that was undone and the next try.

@@ -4,12 +4,10 @@ use serde_json::json;
 
 use crate::{
     command::{Command, MigrationCommand},
+    fixture::StateFixture,
     model::{AgentState, CallResponse, Drain, DrainState, session::PlacementReport},
     plan,
-    state::{
-        fixture::StateFixture,
-        tests::agents::jobs::{FIRST, drain_as_pool, force_drain, running, status, success},
-    },
+    tests::agents::jobs::{FIRST, drain_as_pool, force_drain, running, status, success},
 };
 
 /// Lets time pass, and applies the leader's plan for the drain.

@@ -7,10 +7,11 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
+    State,
     command::{AgentCommand, Binding, Command, Move},
+    fit,
     model::{AgentKind, AgentSpec, AgentState, ContainerId, MigrationCause, Placement, ReplicaId, Strategy},
     plan::agents::{choice::Choice, fleet::Host},
-    state::{State, fit},
 };
 
 /// How long a rebalance leaves a replica in place after a migration, so that it is not moved back and forth.

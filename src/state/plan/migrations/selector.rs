@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::drain::plan_move;
 use crate::{
+    State,
     command::MigrationCommand,
     model::{Container, HostInfo, MACHINE_KEY, MigrationCause, Namespace, Placement},
-    state::State,
 };
 
 /// The moves that can begin now. Each is planned on a state that has those before it.

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::{
     command::{Command, MigrationCommand, PoolCommand, PoolStep, Rejection, Selection},
+    fixture::{StateFixture, found, replica},
     model::{
         AgentId, AgentState, DrainState, EngineId, Labels, ObservedState, OnDeadline, POOL_LABEL,
         PlacementRole, PoolId, PoolSpec, RolloutState,
     },
     plan::{Planner, demands, drains, handovers, imbalance, rebalance},
-    state::fixture::{StateFixture, found, replica},
 };
 
 /// How many replicas of the first agent serve.

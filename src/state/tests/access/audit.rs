@@ -3,7 +3,7 @@
 use crate::{
     command::{ClusterCommand, ConfigCommand, Principal, Proposal},
     model::{Role, Token, TokenId},
-    state::tests::*,
+    tests::*,
 };
 
 fn by(id: u64) -> Principal {

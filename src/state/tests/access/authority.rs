@@ -3,7 +3,7 @@
 use crate::{
     command::ClusterCommand,
     model::{KeyFingerprint, session::RUNNER_LIFETIME, whole_millis},
-    state::tests::*,
+    tests::*,
 };
 
 fn apply(bench: &mut StateFixture, command: ClusterCommand) -> Result {

@@ -6,7 +6,7 @@ use super::fixture::{assert_rejected, creating_token, name};
 use crate::{
     command::ClusterCommand,
     model::{Role, Token, TokenId},
-    state::tests::{property::commands::api_token, *},
+    tests::{property::commands::api_token, *},
 };
 
 fn creating(id: u64, token: &str, patterns: &[&str]) -> Command {

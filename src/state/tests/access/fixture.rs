@@ -13,7 +13,7 @@ use crate::{
         BlobId, BundleId, Desired, Name, NamespaceName, Role, Scope, Token, TokenId,
         hub::{HubCaller, HubError, MailboxPolicy, StateOwner, StateValue},
     },
-    state::tests::{
+    tests::{
         configs::sealed,
         hub::fixture::{patterns, post, sending},
         migration_fixture::{changing, stored},
@@ -22,12 +22,12 @@ use crate::{
     },
 };
 
-pub(in crate::state::tests) fn scope(names: &str) -> Scope {
+pub(in crate::tests) fn scope(names: &str) -> Scope {
     let names: Vec<NamespaceName> = names.split_whitespace().map(|one| one.parse().unwrap()).collect();
     Scope::try_from(names).unwrap()
 }
 
-pub(in crate::state::tests) fn member(names: &str) -> Principal {
+pub(in crate::tests) fn member(names: &str) -> Principal {
     Principal::Member(Box::new(Member {
         id: TokenId(2),
         name: name("ci"),
@@ -41,7 +41,7 @@ pub(super) fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-pub(in crate::state::tests) fn bundle_id(n: u8) -> BundleId {
+pub(in crate::tests) fn bundle_id(n: u8) -> BundleId {
     BundleId(BlobId([n; 32]))
 }
 
@@ -53,7 +53,7 @@ pub(super) fn spec_with(name: &str, mut fields: Value) -> Arc<AgentSpec> {
     serde_json::from_value(fields).unwrap()
 }
 
-pub(in crate::state::tests) fn deploying(id: u64, name: &str, fields: Value) -> Command {
+pub(in crate::tests) fn deploying(id: u64, name: &str, fields: Value) -> Command {
     let (id, spec) = (AgentId(id), spec_with(name, fields));
     Command::Agent(AgentCommand::Deploy { id, spec })
 }

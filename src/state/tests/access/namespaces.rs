@@ -17,7 +17,7 @@ use crate::{
         Desired, EmergencyStopId, EventId, MAX_NAMESPACES, MigrationId, Role, Scope, SsoRuleSpec, TokenId,
         hub::{HubErrorKind, MailboxId},
     },
-    state::tests::{
+    tests::{
         migration_fixture::{changing, stored},
         *,
     },

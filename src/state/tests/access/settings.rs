@@ -11,7 +11,7 @@ use super::fixture::{assert_rejected, deploying, putting_inbox, updating};
 use crate::{
     command::{AgentEdit, ClusterCommand, HubOp},
     model::{NamespaceQuota, NamespaceSpec, hub::MailboxId},
-    state::tests::{hub::fixture::patterns, migration_fixture::changing, *},
+    tests::{hub::fixture::patterns, migration_fixture::changing, *},
 };
 
 /// One use of a setting by `shop`.

@@ -8,7 +8,7 @@ use utoipa::{PartialSchema, ToSchema};
 use super::fixture::{assert_rejected, bundle_id, deploying, putting_secret, scope, spec_with, updating};
 use crate::{
     command::{AgentEdit, ClusterCommand, PoolCommand},
-    state::tests::{migration_fixture::changing, *},
+    tests::{migration_fixture::changing, *},
 };
 
 /// Fields that cannot reach another namespace, with the reason.

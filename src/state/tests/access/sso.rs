@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use crate::{
+    MAX_TOKENS,
     command::{ClusterCommand, Command, Outcome, Precondition, Rejection, SsoCommand},
+    fixture::{Result, StateFixture},
     model::{Revision, Role, SsoIdentity, SsoRuleSpec, Timestamp, Token, TokenId},
-    state::{
-        MAX_TOKENS,
-        fixture::{Result, StateFixture},
-    },
 };
 
 const ISSUER: &str = "https://sso.example";

@@ -6,7 +6,7 @@ use super::updates::World;
 use crate::{
     command::{AgentEdit, ClusterCommand},
     model::{MigrationStep, RolloutState},
-    state::tests::{migrations::migration, *},
+    tests::{migrations::migration, *},
 };
 
 fn restarts(world: &World) -> u32 {

@@ -1,8 +1,9 @@
 //! Tests of deploying, placing, stopping and deleting agents.
 
 use crate::{
+    MAX_SPEC_TOTAL_BYTES,
     model::{Desired, DisconnectPolicy, Placement, PlacementRole},
-    state::{MAX_SPEC_TOTAL_BYTES, tests::*},
+    tests::*,
 };
 
 fn lenient(spec: &mut AgentSpec) {
@@ -290,8 +291,7 @@ fn a_placement_s_id_is_given_once() {
     let first = bench.agent(1).placement.unwrap();
     bench.report(1, 1, AgentState::Failed).unwrap();
     bench.desire(1, Desired::Running).unwrap();
-    let mut restored =
-        State::read_from(&*crate::state::tests::property::invariants::bytes(&bench.state)).unwrap();
+    let mut restored = State::read_from(&*crate::tests::property::invariants::bytes(&bench.state)).unwrap();
     assert!(bench.place(1, 1));
     let second = bench.agent(1).placement.unwrap();
     assert!(second > first);
@@ -306,7 +306,7 @@ fn a_placement_s_id_is_given_once() {
         .apply(
             bench.revision,
             TERM,
-            &crate::state::tests::property::invariants::unkeyed(&place),
+            &crate::tests::property::invariants::unkeyed(&place),
         )
         .result
         .unwrap();
@@ -391,7 +391,7 @@ fn a_replica_has_one_active_placement_and_others_are_not_it() {
             .apply(
                 revision,
                 TERM,
-                &crate::state::tests::property::invariants::unkeyed(&lost),
+                &crate::tests::property::invariants::unkeyed(&lost),
             )
             .result
             .unwrap();
@@ -414,9 +414,9 @@ fn the_specs_of_all_agents_are_bounded_in_bytes_together() {
     let mut full = bench.state.clone();
     full.index.spec_bytes = MAX_SPEC_TOTAL_BYTES - one;
     let deploy = |id: u64| {
-        let mut second = crate::state::fixture::spec(&format!("a{id}"));
+        let mut second = crate::fixture::spec(&format!("a{id}"));
         large(&mut second);
-        crate::state::tests::property::invariants::unkeyed(&Command::Agent(AgentCommand::Deploy {
+        crate::tests::property::invariants::unkeyed(&Command::Agent(AgentCommand::Deploy {
             id: AgentId(id),
             spec: second.into(),
         }))

@@ -1,14 +1,12 @@
 //! Tests of emergency stops.
 
 use crate::{
+    agents::emergency::{BATCH, KEEP_RESUMED, MAX_ACTIVE},
     command::{AgentEdit, EmergencyCommand, Principal},
     model::{
         AgentKind, Desired, DisconnectPolicy, EmergencyStopId, EventType, Subject, TokenId, golden::stays,
     },
-    state::{
-        agents::emergency::{BATCH, KEEP_RESUMED, MAX_ACTIVE},
-        tests::{property::invariants::bytes, *},
-    },
+    tests::{property::invariants::bytes, *},
 };
 
 fn stop_command(id: u64, selector: &str, reason: &str) -> Command {
@@ -337,5 +335,5 @@ fn the_encoding_stays_and_needs_cluster_version_2() {
         ("resume", resume_command(1)),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 2));
-    stays("state/tests/golden/emergency.txt", commands);
+    stays("tests/golden/emergency.txt", commands);
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::updates::World;
-use crate::{command::AgentEdit, model::Desired, state::tests::*};
+use crate::{command::AgentEdit, model::Desired, tests::*};
 
 #[test]
 fn a_finished_job_stays_finished_and_takes_no_room() {

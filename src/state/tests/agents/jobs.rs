@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     command::{AgentEdit, ClusterCommand, MigrationCommand, Selection},
     model::{Desired, OnDeadline, RunResult},
-    state::tests::{migration_fixture::changing, *},
+    tests::{migration_fixture::changing, *},
 };
 
 pub(crate) const FIRST: ContainerId = ContainerId(1);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::{
     command::AgentEdit,
     model::{Desired, EventType, RunResult, golden::stays},
-    state::tests::{migration_fixture::changing, property::invariants::bytes, *},
+    tests::{migration_fixture::changing, property::invariants::bytes, *},
 };
 
 /// The job `a1`, which is due at each full hour.
@@ -142,7 +142,7 @@ fn stopping_a_job_ends_its_run_and_starting_it_resumes_only_the_schedule() {
     bench.apply(command.clone()).unwrap();
     assert_eq!(bench.runs().len(), 1, "a run must not start early");
     assert_eq!(command.since(), 2);
-    stays("state/tests/golden/runs.txt", [("run", command)]);
+    stays("tests/golden/runs.txt", [("run", command)]);
 }
 
 #[test]

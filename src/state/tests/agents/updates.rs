@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use crate::{
     command::AgentEdit,
     model::{Agent, RolloutState},
-    state::tests::*,
+    tests::*,
 };
 
 const ID: AgentId = AgentId(1);
 
 /// One agent in one container. Its command says what its processes do: `crash`, `quit`, `hang` (never healthy), or run.
-pub(in crate::state::tests) struct World {
+pub(in crate::tests) struct World {
     pub bench: StateFixture,
 }
 

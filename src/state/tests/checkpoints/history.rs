@@ -10,7 +10,7 @@ use crate::{
         Blob, BlobId, Checkpoint, Desired,
         save::{SaveChoice, SaveLink, Segment},
     },
-    state::tests::{
+    tests::{
         migration_fixture::{changing, writer},
         *,
     },
@@ -336,5 +336,5 @@ fn the_commands_need_version_4_and_keep_their_encoding() {
         ),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 4));
-    crate::model::golden::stays("state/tests/golden/history.txt", commands);
+    crate::model::golden::stays("tests/golden/history.txt", commands);
 }

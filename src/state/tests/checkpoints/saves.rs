@@ -11,7 +11,7 @@ use crate::{
         golden::golden,
         save::{SaveLink, Segment},
     },
-    state::tests::{
+    tests::{
         migration_fixture::{changing, stored, writer},
         *,
     },
@@ -317,7 +317,7 @@ fn the_commands_and_tables_of_saves_keep_their_encoding() {
         assert_eq!(bench.apply(command).is_err(), name.ends_with("archive"), "{name}");
     }
     encoded.insert("snapshot".into(), property::invariants::bytes(&bench.state));
-    for (name, bytes) in golden("state/tests/golden/saves.txt", encoded) {
+    for (name, bytes) in golden("tests/golden/saves.txt", encoded) {
         let again = match name.as_str() {
             "snapshot" => property::invariants::bytes(&State::read_from(&*bytes).unwrap()),
             _ => postcard::to_stdvec(&postcard::from_bytes::<Command>(&bytes).unwrap()).unwrap(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     command::{BackupCommand, ClusterCommand},
     model::{BackupFailure, BackupFile, BackupKind, BackupPlan, BackupReport, BackupUpload, golden::stays},
-    state::tests::*,
+    tests::*,
 };
 
 fn command(command: BackupCommand) -> Command {
@@ -95,5 +95,5 @@ fn the_commands_keep_their_encoding_and_need_version_3() {
         ("failed", failed(9)),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 3));
-    stays("state/tests/golden/backups.txt", commands);
+    stays("tests/golden/backups.txt", commands);
 }

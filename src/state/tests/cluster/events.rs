@@ -8,7 +8,7 @@ use crate::{
         Desired, DisconnectPolicy, DrainState, EngineState, Event, EventId, EventType, HealthStatus, PoolId,
         Subject,
     },
-    state::tests::*,
+    tests::*,
 };
 
 impl StateFixture {
@@ -266,7 +266,7 @@ fn what_is_too_old_goes_and_whoever_missed_it_is_told_so() {
     assert_eq!(from(EventId::end_of(floor.revision)), Ok(7 * 24));
     let before = EventId::end_of(floor.revision - 1);
     assert_eq!(from(before), Err(floor));
-    let restored = State::read_from(&*crate::state::tests::property::invariants::bytes(&state)).unwrap();
+    let restored = State::read_from(&*crate::tests::property::invariants::bytes(&state)).unwrap();
     assert_eq!(restored.events(None).unwrap(), kept);
     assert_eq!(restored.events(Some(before)).unwrap_err(), floor);
 }
@@ -276,7 +276,7 @@ fn every_one_of_a_large_table_is_told_and_so_many_are_kept() {
     const EACH: u64 = 1_000;
     let mut state = State::default();
     let mut apply = |revision, command| {
-        let proposal = crate::state::tests::property::invariants::unkeyed(&command);
+        let proposal = crate::tests::property::invariants::unkeyed(&command);
         state.apply(revision, TERM, &proposal).result.unwrap();
     };
     let engine = EngineId(1);
@@ -417,7 +417,7 @@ impl Believed {
 }
 
 /// Holds what events told against what there is.
-pub(in crate::state::tests) fn tell_the_whole_story(state: &State) {
+pub(in crate::tests) fn tell_the_whole_story(state: &State) {
     // What was let go is missing in what is kept.
     if state.events(Some(EventId::default())).is_err() {
         return;

@@ -3,7 +3,7 @@
 use crate::{
     command::ClusterCommand,
     model::{KeyFingerprint, ManagerPin},
-    state::tests::*,
+    tests::*,
 };
 
 fn join(bench: &mut StateFixture, incarnation: u64) -> u64 {
@@ -102,7 +102,7 @@ fn join_tokens_end_with_the_manager_that_may_know_them() {
     bench.apply(retire()).unwrap();
     assert!(matches!(bench.enroll(2, "c2", None), Err(Rejection::Refused(_))));
     // A later one is not touched when that is done again.
-    let token = crate::state::tests::property::commands::token(None);
+    let token = crate::tests::property::commands::token(None);
     bench
         .apply(Command::Cluster(ClusterCommand::CreateJoinToken(token)))
         .unwrap();

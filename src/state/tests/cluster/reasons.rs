@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::command::ClusterCommand;
-use crate::state::tests::{migrations::migration, *};
+use crate::tests::{migrations::migration, *};
 
 fn last_event(bench: &StateFixture) -> String {
     let events = bench.state.events(None).unwrap();

@@ -1,9 +1,10 @@
 //! Tests of the cluster's settings and their sealed values.
 
 use crate::{
+    State,
     command::{ClusterCommand, Command, Precondition, Rejection},
+    fixture::StateFixture,
     model::{Sealed, SettingChange, golden::stays},
-    state::{State, fixture::StateFixture},
 };
 
 fn sealed(ca: u8) -> Sealed {
@@ -54,7 +55,7 @@ fn a_ca_is_kept_until_the_settings_are_resealed() {
     bench.apply(reseal(version, 2)).unwrap();
     assert_eq!(bench.state.ended_cas(), 1);
 
-    let snapshot = crate::state::tests::property::invariants::bytes(&bench.state);
+    let snapshot = crate::tests::property::invariants::bytes(&bench.state);
     let restored = State::read_from(&*snapshot).unwrap();
     assert_eq!(restored.settings(), bench.state.settings());
     assert_eq!(restored.system_secret("a.key").unwrap().sealed, sealed(2));
@@ -88,5 +89,5 @@ fn commands_for_settings_keep_their_encoding_and_need_version_3() {
     ];
     let commands = [("change", change(changes)), ("reseal", reseal(7, 1))];
     assert!(commands.iter().all(|(_, command)| command.since() == 3));
-    stays("state/tests/golden/settings.txt", commands);
+    stays("tests/golden/settings.txt", commands);
 }

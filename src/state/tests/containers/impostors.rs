@@ -3,7 +3,7 @@
 use crate::{
     command::ClusterCommand,
     model::{JoinBounds, NamePattern},
-    state::tests::*,
+    tests::*,
 };
 
 /// A join token that lets anybody in.

@@ -1,6 +1,6 @@
 //! Tests of runner admission with copied keys, dead runners and stale session requests.
 
-use crate::state::tests::*;
+use crate::tests::*;
 
 /// A start of container 1's runner.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use crate::{
         DiscoveredRunner, EventId, EventType, HealthStatus, LabelSource, Networks, ScanCount, ScanId,
         ScanPlan,
     },
-    state::tests::*,
+    tests::*,
 };
 
 /// `a=1,b=2`.

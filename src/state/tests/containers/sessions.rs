@@ -1,6 +1,6 @@
 //! Tests of runner enrollment, sessions and container liveness.
 
-use crate::state::{MAX_CONTAINER_TOTAL_BYTES, MAX_JOINED, tests::*};
+use crate::{MAX_CONTAINER_TOTAL_BYTES, MAX_JOINED, tests::*};
 
 #[test]
 fn a_runner_enrols_and_connects() {

@@ -2,7 +2,7 @@
 
 use crate::{
     command::ClusterCommand,
-    state::tests::{property::commands::ticket, *},
+    tests::{property::commands::ticket, *},
 };
 
 fn adopt(bench: &mut StateFixture, id: u64, token: u64, adopted: bool) -> Result {

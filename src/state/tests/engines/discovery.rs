@@ -1,9 +1,10 @@
 //! Scans, what they find, and the approval of candidates.
 
 use crate::{
+    MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY,
     command::{ClusterCommand, DiscoveryCommand},
     model::{DiscoveredRunner, Finding, FindingKind, ScanCount, ScanId, ScanPlan, ScanState},
-    state::{MAX_CANDIDATES, MAX_FINDINGS, MAX_SCANS_UNDER_WAY, tests::*},
+    tests::*,
 };
 
 fn plan(cidr: &str) -> ScanPlan {

@@ -3,7 +3,7 @@
 use crate::{
     command::ClusterCommand,
     model::{HealthStatus, Networks},
-    state::tests::*,
+    tests::*,
 };
 
 fn bench() -> StateFixture {

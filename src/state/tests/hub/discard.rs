@@ -5,11 +5,9 @@ use serde_json::{Value, json};
 use super::fixture::*;
 use crate::{
     command::{Command, HubCommand, Outcome, Rejection},
+    fixture::{Result, StateFixture},
     model::{Desired, hub::DeadReason},
-    state::{
-        fixture::{Result, StateFixture},
-        tests::migration_fixture::stored,
-    },
+    tests::migration_fixture::stored,
 };
 
 fn purge(bench: &mut StateFixture, address: &str) -> Result {

@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     command::AgentEdit,
     model::{MigrationStep, RolloutState},
-    state::tests::migration_fixture::changing,
+    tests::migration_fixture::changing,
 };
 
 const AGENT: AgentId = AgentId(2);

@@ -13,7 +13,7 @@ use crate::{
             MessageKind, Sender,
         },
     },
-    state::tests::{property::hub_commands::full_post, *},
+    tests::{property::hub_commands::full_post, *},
 };
 
 const DAY: u64 = 24 * 3600;
@@ -188,7 +188,7 @@ fn an_inbox_keeps_its_messages_when_it_is_changed_and_leaves_dead_letters_when_i
 fn a_blob_is_named_until_its_last_letter_is_gone() {
     let mut bench = StateFixture::with_hub(&[2, 3], json!({}));
     let (one, other) = (bench.process(2, 1), bench.process(2, 2));
-    let blob = crate::state::tests::migration_fixture::stored(1).blob;
+    let blob = crate::tests::migration_fixture::stored(1).blob;
     let number = bench.mail_with("a", "all", |post| post.blob = Some(blob));
     bench.consume(&bench.process(1, 1));
     bench.consume(&one);
@@ -204,10 +204,7 @@ fn a_blob_is_named_until_its_last_letter_is_gone() {
 #[test]
 fn a_blob_that_may_have_been_collected_is_not_named() {
     let mut bench = StateFixture::with_hub(&[2], json!({}));
-    let (before, blob) = (
-        bench.revision,
-        crate::state::tests::migration_fixture::stored(1).blob,
-    );
+    let (before, blob) = (bench.revision, crate::tests::migration_fixture::stored(1).blob);
     bench
         .apply(Command::Checkpoint(CheckpointCommand::Collect { before }))
         .unwrap();

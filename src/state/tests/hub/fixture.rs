@@ -12,7 +12,7 @@ use crate::{
             SendAck, SendResult, TopicPattern,
         },
     },
-    state::tests::{
+    tests::{
         migration_fixture::changing,
         property::{commands::api_token, hub_commands::full_post},
         *,
@@ -20,12 +20,12 @@ use crate::{
 };
 
 /// What comes of a call of the hub.
-pub(in crate::state::tests) type Answer<T> = std::result::Result<T, HubError>;
+pub(in crate::tests) type Answer<T> = std::result::Result<T, HubError>;
 
 /// The mailbox that the replicas of `a2` share.
 pub(super) const SHARED: MailboxId = MailboxId::Agent(AgentId(2));
 
-pub(in crate::state::tests) fn post(id: &str, to: &str) -> OutgoingMessage {
+pub(in crate::tests) fn post(id: &str, to: &str) -> OutgoingMessage {
     OutgoingMessage::new(id, to.parse().unwrap(), "")
 }
 
@@ -36,7 +36,7 @@ pub(super) fn post_with(id: &str, to: &str, change: impl FnOnce(&mut OutgoingMes
     post
 }
 
-pub(in crate::state::tests) fn reply(id: &str, request: u64) -> OutgoingMessage {
+pub(in crate::tests) fn reply(id: &str, request: u64) -> OutgoingMessage {
     let (to, kind) = (Address::Reply(request), MessageKind::Reply);
     OutgoingMessage {
         kind,
@@ -44,7 +44,7 @@ pub(in crate::state::tests) fn reply(id: &str, request: u64) -> OutgoingMessage 
     }
 }
 
-pub(in crate::state::tests) fn sending(posts: Vec<OutgoingMessage>) -> HubOp {
+pub(in crate::tests) fn sending(posts: Vec<OutgoingMessage>) -> HubOp {
     let stored = Revision::MAX;
     HubOp::Send { posts, stored }
 }
@@ -63,11 +63,11 @@ pub(super) fn nack(delay_seconds: u32, dead: bool) -> Disposition {
     }
 }
 
-pub(in crate::state::tests) fn patterns(texts: &[&str]) -> Vec<TopicPattern> {
+pub(in crate::tests) fn patterns(texts: &[&str]) -> Vec<TopicPattern> {
     texts.iter().map(|text| text.parse().unwrap()).collect()
 }
 
-pub(in crate::state::tests) fn operator(inbox: Option<&str>) -> HubCaller {
+pub(in crate::tests) fn operator(inbox: Option<&str>) -> HubCaller {
     let (token, inbox) = (TokenId(1), inbox.map(|name| name.parse().unwrap()));
     HubCaller::Operator { token, inbox }
 }
@@ -83,12 +83,12 @@ pub(super) fn started_at(caller: &HubCaller, started: u64) -> HubCaller {
 
 /// The kind of a refusal.
 #[track_caller]
-pub(in crate::state::tests) fn refusal<T: std::fmt::Debug>(answer: Answer<T>) -> HubErrorKind {
+pub(in crate::tests) fn refusal<T: std::fmt::Debug>(answer: Answer<T>) -> HubErrorKind {
     answer.unwrap_err().kind
 }
 
 /// The ids as a receiver sees them. A duplicate has a `*`, and each failed attempt adds a `!`.
-pub(in crate::state::tests) fn shown(deliveries: &[Delivery]) -> String {
+pub(in crate::tests) fn shown(deliveries: &[Delivery]) -> String {
     let each = deliveries.iter().map(MessageView::from).map(|one| {
         let mark = if one.duplicate { "*" } else { "" };
         format!("{}{mark}{}", one.id, "!".repeat(one.attempt as usize - 1))
@@ -99,7 +99,7 @@ pub(in crate::state::tests) fn shown(deliveries: &[Delivery]) -> String {
 impl StateFixture {
     /// Three containers and an operator. Agent `a1` is in the first container, and may send anywhere. Agent `a2` has these fields,
     /// and a replica in each of these containers.
-    pub(in crate::state::tests) fn with_hub(containers: &[u64], fields: Value) -> Self {
+    pub(in crate::tests) fn with_hub(containers: &[u64], fields: Value) -> Self {
         let mut bench = Self::with_room(3);
         let token = ClusterCommand::CreateToken(api_token(1, true));
         bench.apply(Command::Cluster(token)).unwrap();
@@ -110,7 +110,7 @@ impl StateFixture {
     }
 
     /// One whose hub has letters at each stage, a series that rests, a reply, a dead letter and a refusal.
-    pub(in crate::state::tests) fn with_busy_hub() -> Self {
+    pub(in crate::tests) fn with_busy_hub() -> Self {
         let allow = json!({"send": ["inbox:ops"], "call": ["db"], "read": ["news.>"]});
         let fields = json!({"subscribe": ["t.*"], "allow": allow, "mailbox": {"ack_seconds": 60}});
         let mut bench = Self::with_hub(&[2], fields);
@@ -122,7 +122,7 @@ impl StateFixture {
         bench.mail("a2/1", ["taken"]);
         bench.mail_with("delayed", "a2", |post| post.delay_seconds = 9);
         bench.mail_with("large", "inbox:ops", |post| {
-            post.blob = Some(crate::state::tests::migration_fixture::stored(1).blob)
+            post.blob = Some(crate::tests::migration_fixture::stored(1).blob)
         });
         assert_eq!(bench.take(&receiver, 9), "request dead resting taken");
         bench.send_as(&receiver, reply("reply", request)).unwrap();
@@ -139,7 +139,7 @@ impl StateFixture {
     }
 
     /// The process of a replica, as its runner would stamp it now.
-    pub(in crate::state::tests) fn process(&self, agent: u64, ordinal: u32) -> HubCaller {
+    pub(in crate::tests) fn process(&self, agent: u64, ordinal: u32) -> HubCaller {
         let one = self
             .state
             .active(ReplicaId {
@@ -160,7 +160,7 @@ impl StateFixture {
     }
 
     /// One entry with these errands of one party.
-    pub(in crate::state::tests) fn ops(&mut self, caller: &HubCaller, ops: Vec<HubOp>) -> Vec<HubOpResult> {
+    pub(in crate::tests) fn ops(&mut self, caller: &HubCaller, ops: Vec<HubOp>) -> Vec<HubOpResult> {
         let batch = ops.into_iter().map(|op| (caller.clone(), op));
         match self.apply(Command::Hub(HubCommand::Batch(batch.collect()))) {
             Ok(Outcome::Errands(answers)) => answers,
@@ -168,11 +168,11 @@ impl StateFixture {
         }
     }
 
-    pub(in crate::state::tests) fn op(&mut self, caller: &HubCaller, op: HubOp) -> Answer<HubResponse> {
+    pub(in crate::tests) fn op(&mut self, caller: &HubCaller, op: HubOp) -> Answer<HubResponse> {
         self.ops(caller, vec![op]).remove(0).unwrap()
     }
 
-    pub(in crate::state::tests) fn send_all(&mut self, caller: &HubCaller, op: HubOp) -> Answer<SendResult> {
+    pub(in crate::tests) fn send_all(&mut self, caller: &HubCaller, op: HubOp) -> Answer<SendResult> {
         self.op(caller, op).map(|answer| match answer {
             HubResponse::Sent(sent) => sent,
             other => panic!("{other:?}"),
@@ -195,7 +195,7 @@ impl StateFixture {
     }
 
     /// Has an errand done that takes or settles messages.
-    pub(in crate::state::tests) fn fetched(&mut self, caller: &HubCaller, op: HubOp) -> FetchResult {
+    pub(in crate::tests) fn fetched(&mut self, caller: &HubCaller, op: HubOp) -> FetchResult {
         match self.op(caller, op) {
             Ok(HubResponse::Fetched(fetched)) => fetched,
             other => panic!("{other:?}"),
@@ -203,7 +203,7 @@ impl StateFixture {
     }
 
     /// Takes messages, and gives them as [`shown`].
-    pub(in crate::state::tests) fn take(&mut self, caller: &HubCaller, max: u32) -> String {
+    pub(in crate::tests) fn take(&mut self, caller: &HubCaller, max: u32) -> String {
         shown(&self.fetched(caller, fetching(&[], max, None)).deliveries)
     }
 
@@ -232,7 +232,7 @@ impl StateFixture {
     }
 
     /// Whether all of them were known.
-    pub(in crate::state::tests) fn ack(&mut self, caller: &HubCaller, numbers: &[u64]) -> bool {
+    pub(in crate::tests) fn ack(&mut self, caller: &HubCaller, numbers: &[u64]) -> bool {
         self.settle_as(caller, numbers, Disposition::Ack).is_empty()
     }
 
@@ -272,7 +272,7 @@ impl StateFixture {
     }
 
     /// The ids of the dead letters with their reasons, the oldest first.
-    pub(in crate::state::tests) fn dead(&self) -> Vec<(&str, DeadReason)> {
+    pub(in crate::tests) fn dead(&self) -> Vec<(&str, DeadReason)> {
         let all = self.state.dead_letters(None);
         all.map(|dead| (dead.message.post.id.as_str(), dead.reason))
             .collect()
@@ -286,7 +286,6 @@ impl StateFixture {
 
     /// Goes on from a snapshot.
     pub(super) fn through_snapshot(&mut self) {
-        self.state =
-            State::read_from(&*crate::state::tests::property::invariants::bytes(&self.state)).unwrap();
+        self.state = State::read_from(&*crate::tests::property::invariants::bytes(&self.state)).unwrap();
     }
 }

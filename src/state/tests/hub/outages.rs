@@ -5,8 +5,8 @@ use serde_json::json;
 use super::fixture::*;
 use crate::{
     command::HubOp,
+    fixture::StateFixture,
     model::{ContainerState, hub::DeadReason},
-    state::fixture::StateFixture,
 };
 
 #[test]

@@ -15,7 +15,7 @@ use crate::{
         Commit, DeadReason, Delivery, Disposition, HubCaller, HubErrorKind, HubResponse, MessagePriority,
         OrderingKey, OutgoingMessage, Sender,
     },
-    state::tests::{
+    tests::{
         property::{fitting::one_of, sampling::run_until_covered},
         *,
     },
@@ -146,10 +146,10 @@ impl Model {
                 let stored = Vec::new();
                 call(receiver?, HubOp::Commit { commit, stored })
             }
-            _ => crate::state::tests::property::migrations::command(
+            _ => crate::tests::property::migrations::command(
                 bench,
                 &[],
-                (pick % u64::from(crate::state::tests::property::migrations::KINDS)) as u8,
+                (pick % u64::from(crate::tests::property::migrations::KINDS)) as u8,
                 pick / 34,
             )?,
         })
@@ -303,8 +303,7 @@ fn one_run(entries: Vec<(u8, u64, u64)>, cut: usize) -> BTreeSet<String> {
     let mut restored = None;
     for (at, (kind, pick, seconds)) in entries.into_iter().enumerate() {
         if at == cut {
-            let state =
-                State::read_from(&*crate::state::tests::property::invariants::bytes(&bench.state)).unwrap();
+            let state = State::read_from(&*crate::tests::property::invariants::bytes(&bench.state)).unwrap();
             restored = Some(StateFixture {
                 state,
                 unchecked: true,
@@ -321,18 +320,16 @@ fn one_run(entries: Vec<(u8, u64, u64)>, cut: usize) -> BTreeSet<String> {
             restored.revision = bench.revision - 1;
             assert_eq!(restored.reply(None, command.clone()), reply);
         }
-        crate::state::tests::property::invariants::check_entry(&before, &bench.state, &command, &reply);
+        crate::tests::property::invariants::check_entry(&before, &bench.state, &command, &reply);
         if let Ok(outcome) = &reply.result {
             model.follow((&before, &bench.state), &command, outcome);
         }
         model.agrees_with(&bench.state);
     }
-    assert!(
-        restored.is_none_or(
-            |restored| crate::state::tests::property::invariants::bytes(&restored.state)
-                == crate::state::tests::property::invariants::bytes(&bench.state)
-        )
-    );
+    assert!(restored.is_none_or(
+        |restored| crate::tests::property::invariants::bytes(&restored.state)
+            == crate::tests::property::invariants::bytes(&bench.state)
+    ));
     model.reached
 }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::fixture::*;
-use crate::state::{MAX_HUB_BYTES, fixture::StateFixture, tests::migration_fixture::stored};
+use crate::{MAX_HUB_BYTES, fixture::StateFixture, tests::migration_fixture::stored};
 
 /// A cluster with 600 inboxes that subscribe to `t` and are never read.
 fn with_stuck_subscribers(version: u16) -> StateFixture {

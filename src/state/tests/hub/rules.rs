@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::fixture::*;
 use crate::{
+    MAX_HUB_BYTES,
     command::{ClusterCommand, DenialReason, HubCommand, HubOp},
     model::{
         Desired, TokenId,
@@ -15,7 +16,7 @@ use crate::{
             HubResponse, MessageKind, SendAck, TopicPattern,
         },
     },
-    state::{MAX_HUB_BYTES, tests::*},
+    tests::*,
 };
 
 fn subscribing(add: &[&str], remove: &[&str]) -> HubOp {
@@ -80,7 +81,7 @@ fn the_target_of_a_move_and_a_revoked_token_have_no_say() {
         (stamp.placement, stamp.epoch, container.0) = (target, 0, 3);
     }
     assert_eq!(refusal(bench.send_as(&early, post("a", "a2"))), Fenced);
-    let other = ClusterCommand::CreateToken(crate::state::tests::property::commands::api_token(2, true));
+    let other = ClusterCommand::CreateToken(crate::tests::property::commands::api_token(2, true));
     for command in [other, ClusterCommand::RevokeToken(TokenId(1))] {
         bench.apply(Command::Cluster(command)).unwrap();
     }
@@ -207,7 +208,7 @@ fn all_mailboxes_together_have_a_bound() {
     let mut bench = StateFixture::with_hub(&[2], json!({"mailbox": {"max_bytes": 256 << 20}}));
     // Later versions never fill the reserve: see `hub/room.rs`.
     bench.state.cluster_version = 1;
-    let mut blob = crate::state::tests::migration_fixture::stored(1).blob;
+    let mut blob = crate::tests::migration_fixture::stored(1).blob;
     blob.bytes = (8 << 20) - 512;
     for n in 0..48 {
         bench.mail_with(&n.to_string(), ["a2", "a2/1"][n % 2], |post| {

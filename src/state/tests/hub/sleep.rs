@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     command::{AgentEdit, SleepCommand},
     model::{ProcessActivity, RolloutState, golden::stays},
-    state::tests::migration_fixture::changing,
+    tests::migration_fixture::changing,
 };
 
 const AGENT: AgentId = AgentId(2);
@@ -255,7 +255,7 @@ fn only_its_own_runner_reports_the_activity_of_a_replica() {
         assert_eq!((bench.apply(command.clone()).is_ok(), command.since()), (true, 2));
     }
     assert_eq!(bench.awake(), [1]);
-    stays("state/tests/golden/sleep.txt", commands);
+    stays("tests/golden/sleep.txt", commands);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::fixture::*;
 use crate::{
     command::{HubCommand, HubOp},
     model::hub::{DeadReason, Disposition, HubCaller, HubErrorKind, Message, NatsReading, first_number_of},
-    state::tests::*,
+    tests::*,
 };
 
 const STREAM: &str = "S";

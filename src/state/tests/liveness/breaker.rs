@@ -1,13 +1,13 @@
 //! The breaker and cordons.
 
-use crate::{command::ClusterCommand, state::tests::*};
+use crate::{command::ClusterCommand, tests::*};
 
 impl StateFixture {
     fn breaker(&mut self, command: ClusterCommand) -> Result {
         self.apply(Command::Cluster(command))
     }
 
-    pub(in crate::state::tests) fn open_breaker(&mut self) -> Result {
+    pub(in crate::tests) fn open_breaker(&mut self) -> Result {
         let version = self.state.breaker().version;
         self.open_breaker_as(TERM, version)
     }
@@ -27,12 +27,7 @@ impl StateFixture {
         self.breaker(ClusterCommand::LiftBreaker { condition })
     }
 
-    pub(in crate::state::tests) fn cordon(
-        &mut self,
-        id: u64,
-        why: Option<&str>,
-        condition: Precondition,
-    ) -> Result {
+    pub(in crate::tests) fn cordon(&mut self, id: u64, why: Option<&str>, condition: Precondition) -> Result {
         let id = ContainerId(id);
         self.container_command(match why {
             Some(reason) => ContainerCommand::Cordon {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     command::ClusterCommand,
     model::{Liveness, LivenessTimeouts, Revision},
-    state::tests::*,
+    tests::*,
 };
 
 fn windows(self_stop: u64, fence: u64) -> LivenessTimeouts {

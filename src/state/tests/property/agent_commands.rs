@@ -6,7 +6,7 @@ use super::commands::{binding, condition, id, name, revision};
 use crate::{
     command::{AgentEdit, EmergencyCommand, Preemption, SecretCommand},
     model::{Desired, DisconnectPolicy, EmergencyStopId},
-    state::tests::*,
+    tests::*,
 };
 
 fn agent_state() -> impl Strategy<Value = AgentState> {
@@ -68,8 +68,8 @@ pub(super) fn emergency() -> impl Strategy<Value = AgentCommand> {
     prop_oneof![stop, resume].prop_map(AgentCommand::Emergency)
 }
 
-pub(in crate::state::tests) fn secret() -> impl Strategy<Value = SecretCommand> {
-    let sealed = || (6..9u8).prop_map(|key| crate::state::tests::configs::sealed(key, "value"));
+pub(in crate::tests) fn secret() -> impl Strategy<Value = SecretCommand> {
+    let sealed = || (6..9u8).prop_map(|key| crate::tests::configs::sealed(key, "value"));
     prop_oneof![
         2 => (name(), sealed(), condition()).prop_map(|(name, sealed, condition)| SecretCommand::Put { name, sealed, condition }),
         1 => (name(), condition()).prop_map(|(name, condition)| SecretCommand::Delete { name, condition }),
@@ -77,7 +77,7 @@ pub(in crate::state::tests) fn secret() -> impl Strategy<Value = SecretCommand> 
     ]
 }
 
-pub(in crate::state::tests) fn agent() -> impl Strategy<Value = AgentCommand> {
+pub(in crate::tests) fn agent() -> impl Strategy<Value = AgentCommand> {
     let deploy = spec().prop_map(|(id, spec)| AgentCommand::Deploy { id, spec });
     let of_leader = prop_oneof![
         Just(AgentCommand::Advance((1..9).map(AgentId).collect())),

@@ -11,14 +11,14 @@ use crate::{
         DiscoveredRunner, EngineState, Finding, FindingKind, HealthStatus, KeyFingerprint, LivenessTimeouts,
         Networks, Role, ScanCount, ScanId, ScanPlan, ScanState, Token, TokenId,
     },
-    state::tests::*,
+    tests::*,
 };
 
-pub(in crate::state::tests) fn id() -> impl Strategy<Value = u64> {
+pub(in crate::tests) fn id() -> impl Strategy<Value = u64> {
     1..5u64
 }
 
-pub(in crate::state::tests) fn name() -> impl Strategy<Value = crate::model::Name> {
+pub(in crate::tests) fn name() -> impl Strategy<Value = crate::model::Name> {
     id().prop_map(|n| format!("n{n}").parse().unwrap())
 }
 
@@ -27,11 +27,11 @@ fn theirs() -> impl Strategy<Value = Option<String>> {
 }
 
 /// Guesses that often are right: revisions are small in these runs.
-pub(in crate::state::tests) fn revision() -> impl Strategy<Value = Revision> {
+pub(in crate::tests) fn revision() -> impl Strategy<Value = Revision> {
     0..60u64
 }
 
-pub(in crate::state::tests) fn condition() -> impl Strategy<Value = Precondition> {
+pub(in crate::tests) fn condition() -> impl Strategy<Value = Precondition> {
     prop_oneof![
         4 => Just(Precondition::Any),
         1 => Just(Precondition::Exists),
@@ -46,7 +46,7 @@ fn container_state() -> impl Strategy<Value = ContainerState> {
 }
 
 /// A command with its free choices; `fit` makes those that must match the state match it, mostly. None is about moving.
-pub(in crate::state::tests) fn command() -> impl Strategy<Value = Command> {
+pub(in crate::tests) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         2 => config().prop_map(Command::Config),
         6 => container().prop_map(Command::Container),
@@ -252,7 +252,7 @@ fn discovery() -> impl Strategy<Value = DiscoveryCommand> {
     ]
 }
 
-pub(in crate::state::tests) fn binding() -> impl Strategy<Value = Binding> {
+pub(in crate::tests) fn binding() -> impl Strategy<Value = Binding> {
     (id(), 1..4u32, revision(), id()).prop_map(|(n, ordinal, after, c)| Binding {
         replica: ReplicaId {
             ordinal,
@@ -290,7 +290,7 @@ fn engine() -> impl Strategy<Value = EngineCommand> {
 }
 
 /// What an adopted runner joins with; none for zero.
-pub(in crate::state::tests) fn ticket(id: u64) -> Option<JoinToken> {
+pub(in crate::tests) fn ticket(id: u64) -> Option<JoinToken> {
     (id != 0).then(|| JoinToken {
         id: JoinTokenId(100 + id),
         expires_at: Some(Timestamp(1 << 40)),
@@ -298,7 +298,7 @@ pub(in crate::state::tests) fn ticket(id: u64) -> Option<JoinToken> {
     })
 }
 
-pub(in crate::state::tests) fn token(uses_left: Option<u32>) -> JoinToken {
+pub(in crate::tests) fn token(uses_left: Option<u32>) -> JoinToken {
     JoinToken {
         id: TOKEN,
         role: JoinRole::Runner,
@@ -388,7 +388,7 @@ fn manager_token() -> JoinToken {
     }
 }
 
-pub(in crate::state::tests) fn api_token(n: u64, admin: bool) -> Token {
+pub(in crate::tests) fn api_token(n: u64, admin: bool) -> Token {
     Token {
         id: TokenId(n),
         name: format!("t{n}").parse().unwrap(),
@@ -424,13 +424,13 @@ fn principal() -> impl Strategy<Value = Principal> {
     ]
 }
 
-pub(in crate::state::tests) fn proposal() -> impl Strategy<Value = (bool, u64, Proposal)> {
+pub(in crate::tests) fn proposal() -> impl Strategy<Value = (bool, u64, Proposal)> {
     proposal_of(
         prop_oneof![42 => command(), 2 => super::migration_commands::moving(), 1 => super::hub_commands::hub()],
     )
 }
 
-pub(in crate::state::tests) fn proposal_of(
+pub(in crate::tests) fn proposal_of(
     command: impl Strategy<Value = Command>,
 ) -> impl Strategy<Value = (bool, u64, Proposal)> {
     let key = proptest::option::weighted(0.2, (id(), 0..2u64));

@@ -2,11 +2,11 @@
 
 use crate::{
     command::{CheckpointCommand, ClusterCommand, DiscoveryCommand, MigrationCommand, PoolCommand, PoolStep},
-    state::tests::*,
+    tests::*,
 };
 
 /// Guessed ids, versions, epochs and starts seldom match: half of the commands get such of the state.
-pub(in crate::state::tests) fn fit(state: &State, command: &mut Command) {
+pub(in crate::tests) fn fit(state: &State, command: &mut Command) {
     match command {
         Command::Agent(AgentCommand::Place(bindings)) => {
             for binding in bindings {
@@ -153,10 +153,7 @@ pub(in crate::state::tests) fn fit(state: &State, command: &mut Command) {
             ..
         }) => {
             if let Some(one) = one_of(state.placements.values(), replica.agent.0) {
-                (*replica, *writer) = (
-                    one.replica,
-                    crate::state::tests::migration_fixture::writer(state, one),
-                );
+                (*replica, *writer) = (one.replica, crate::tests::migration_fixture::writer(state, one));
             }
             stored.as_of = state.revision();
         }
@@ -195,7 +192,7 @@ pub(in crate::state::tests) fn fit(state: &State, command: &mut Command) {
 }
 
 /// The one with this number, counted round and round.
-pub(in crate::state::tests) fn one_of<T>(all: impl IntoIterator<Item = T>, wanted: u64) -> Option<T> {
+pub(in crate::tests) fn one_of<T>(all: impl IntoIterator<Item = T>, wanted: u64) -> Option<T> {
     let all = Vec::from_iter(all);
     let at = usize::try_from(wanted).unwrap() % all.len().max(1);
     all.into_iter().nth(at)

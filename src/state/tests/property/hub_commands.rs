@@ -15,10 +15,10 @@ use crate::{
             PayloadForm, ProcessIdentity, TopicPattern, first_number_of,
         },
     },
-    state::tests::*,
+    tests::*,
 };
 
-pub(in crate::state::tests) fn hub() -> impl Strategy<Value = Command> {
+pub(in crate::tests) fn hub() -> impl Strategy<Value = Command> {
     use DenialReason::{ForeignToken, ForgedSender, OutsidePolicy, StaleEpoch};
     let offence = select(vec![ForgedSender, StaleEpoch, ForeignToken, OutsidePolicy]);
     let all = prop_oneof![
@@ -66,7 +66,7 @@ fn caller() -> impl Strategy<Value = HubCaller> {
 }
 
 /// One that has most fields.
-pub(in crate::state::tests) fn full_post(id: &str, to: Address) -> OutgoingMessage {
+pub(in crate::tests) fn full_post(id: &str, to: Address) -> OutgoingMessage {
     OutgoingMessage {
         kind: MessageKind::Request,
         form: PayloadForm::Json,
@@ -112,7 +112,7 @@ fn op() -> impl Strategy<Value = HubOp> {
 }
 
 /// An errand that was done, one that was refused, and one that was left over.
-pub(in crate::state::tests) fn answers() -> Vec<HubOpResult> {
+pub(in crate::tests) fn answers() -> Vec<HubOpResult> {
     let message = Message::of_cluster(1, Timestamp(2), full_post("1", Address::All));
     let fetched = FetchResult {
         deliveries: vec![Delivery::first(Arc::new(message))],

@@ -12,11 +12,11 @@ use super::{
 use crate::{
     command::ClusterCommand,
     model::{DisconnectPolicy, HealthStatus, MigrationStep, ObjectKind, PlacementRole, Tables},
-    state::tests::*,
+    tests::*,
 };
 
 /// What most worlds have: two engines, a join token and three containers that are ready.
-pub(in crate::state::tests) fn world() -> Vec<Command> {
+pub(in crate::tests) fn world() -> Vec<Command> {
     let engine = |n: u64| {
         Command::Engine(EngineCommand::Add {
             id: EngineId(n),
@@ -56,7 +56,7 @@ pub(in crate::state::tests) fn world() -> Vec<Command> {
     commands
 }
 
-pub(in crate::state::tests) fn bytes(state: &State) -> Vec<u8> {
+pub(in crate::tests) fn bytes(state: &State) -> Vec<u8> {
     let mut out = Vec::new();
     state.write_to(&mut out).unwrap();
     out
@@ -145,7 +145,7 @@ fn epochs_only_grow(before: &State, after: &State) {
     }
 }
 
-pub(in crate::state::tests) fn unkeyed(command: &Command) -> Proposal {
+pub(in crate::tests) fn unkeyed(command: &Command) -> Proposal {
     Proposal {
         at: Timestamp(0),
         by: crate::command::Principal::Manager,
@@ -305,7 +305,7 @@ fn no_covered_agent_may_run(after: &State) {
 }
 
 /// All that must hold of one entry.
-pub(in crate::state::tests) fn check_entry(before: &State, after: &State, command: &Command, reply: &Reply) {
+pub(in crate::tests) fn check_entry(before: &State, after: &State, command: &Command, reply: &Reply) {
     exclusive_agents_moved_safely(before, after, command);
     epochs_only_grow(before, after);
     no_covered_agent_may_run(after);
@@ -367,7 +367,7 @@ fn one_run(
         }
     }
     prop_assert_eq!(bytes(&replayed), bytes(&state));
-    crate::state::tests::cluster::events::tell_the_whole_story(&state);
+    crate::tests::cluster::events::tell_the_whole_story(&state);
     if let Some((restored, _)) = restored {
         restored.check().unwrap();
         prop_assert_eq!(bytes(&restored), bytes(&state));

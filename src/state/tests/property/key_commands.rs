@@ -20,7 +20,7 @@ use crate::{
             ProcessIdentity, Recurrence, StateOwner, StateValue, TimerSpec, TimerStart,
         },
     },
-    state::tests::{
+    tests::{
         hub::fixture::{post, sending},
         migration_fixture::{changing, stored},
         *,

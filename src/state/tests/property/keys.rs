@@ -8,7 +8,7 @@ use crate::{
         Blob,
         hub::{Commit, CommitResult, HubError, HubErrorKind, HubResponse, MailboxId, VersionedState},
     },
-    state::tests::*,
+    tests::*,
 };
 
 /// The commit of an entry that has no other operation, and its answer.

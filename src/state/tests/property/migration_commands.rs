@@ -8,13 +8,13 @@ use super::commands::{condition, id, revision};
 use crate::{
     command::{CheckpointCommand, MigrationCommand, Move, PoolCommand, PoolStep, Selection, Writer},
     model::{MigrationCause, MigrationId, OnDeadline, PoolId, PoolSpec},
-    state::tests::{
+    tests::{
         migration_fixture::{saving, stored},
         *,
     },
 };
 
-pub(in crate::state::tests) fn moving() -> impl Strategy<Value = Command> {
+pub(in crate::tests) fn moving() -> impl Strategy<Value = Command> {
     prop_oneof![
         2 => checkpoint(),
         5 => migration().prop_map(Command::Migration),

@@ -9,17 +9,17 @@ use super::{fitting::one_of, sampling::run_until_covered};
 use crate::{
     command::{AgentEdit, MigrationCommand, Move, Selection},
     model::{Desired, MigrationStep, OnDeadline},
-    state::tests::{
+    tests::{
         migration_fixture::{changing, saving, stored, writer},
         *,
     },
 };
 
 /// How many kinds of commands there are; the frequent ones count several times.
-pub(in crate::state::tests) const KINDS: u8 = 34;
+pub(in crate::tests) const KINDS: u8 = 34;
 
 /// A command about what is there. `pick` makes its choices.
-pub(in crate::state::tests) fn command(
+pub(in crate::tests) fn command(
     bench: &StateFixture,
     log: &[Command],
     kind: u8,
@@ -125,7 +125,7 @@ fn one_run(entries: Vec<(u8, u64, u64)>, reached: &mut BTreeSet<MigrationStep>) 
         reached.extend(bench.state.migrations(None).map(|one| one.step));
         log.push(command);
     }
-    crate::state::tests::cluster::events::tell_the_whole_story(&bench.state);
+    crate::tests::cluster::events::tell_the_whole_story(&bench.state);
     let restored = State::read_from(&*super::invariants::bytes(&bench.state)).unwrap();
     assert_eq!(restored.index, bench.state.index);
 }

@@ -17,7 +17,7 @@ use crate::{
         Name, NamespaceQuota, NamespaceSpec, Role, Scope, SsoRuleSpec, Token,
         golden::{golden, stays},
     },
-    state::tests::{
+    tests::{
         access::fixture::{bundle_id, deploying, member, scope},
         migration_fixture::stored,
         *,
@@ -240,7 +240,7 @@ fn the_new_commands_wait_for_version_3_and_keep_their_encoding() {
         )
     };
     stays(
-        "state/tests/golden/namespaces.txt",
+        "tests/golden/namespaces.txt",
         examples().into_iter().map(by_member),
     );
 }
@@ -265,7 +265,7 @@ fn a_snapshot_with_the_new_sections_is_read_as_it_was_written() {
         .tenants
         .insert(ContainerId(1), Some("shop".parse().unwrap()));
     let new = [("namespaces".to_owned(), bytes(&bench.state))];
-    for (_, written) in golden("state/tests/golden/namespace_snapshots.txt", new) {
+    for (_, written) in golden("tests/golden/namespace_snapshots.txt", new) {
         let state = State::read_from(&*written).unwrap();
         state.check().unwrap();
         assert_eq!(

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{invariants::unkeyed, keys};
-use crate::{command::ClusterCommand, state::tests::*};
+use crate::{command::ClusterCommand, tests::*};
 
 /// The number of times that each required outcome occurred. Runs that reach too few of them fail.
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ const EXTRA_ROUNDS: u32 = 8;
 ///
 /// The count of a rare outcome varies between runs, so a fixed number of cases sometimes falls short by chance. A failing case
 /// always fails the test.
-pub(in crate::state::tests) fn run_until_covered<S: Strategy>(
+pub(in crate::tests) fn run_until_covered<S: Strategy>(
     cases: u32,
     strategy: &S,
     test: impl Fn(S::Value) -> Result<(), TestCaseError>,

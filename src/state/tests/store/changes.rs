@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use crate::state::{
+use crate::{
     Changes,
     tests::{
         property::{

@@ -13,7 +13,7 @@ use crate::{
     model::{
         Checkpoint, EmergencyStopId, MigrationId, ObjectKind, PoolId, ScanId, TokenId, hub::Disposition,
     },
-    state::tests::{property::commands::proposal, *},
+    tests::{property::commands::proposal, *},
 };
 
 fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
@@ -30,7 +30,7 @@ fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
 /// Every kind of command; a new one does not compile until it stands here, and then has to be generated.
 pub(super) const COMMANDS: usize = 93;
 
-pub(in crate::state::tests) fn number(command: &Command) -> usize {
+pub(in crate::tests) fn number(command: &Command) -> usize {
     use {
         AgentCommand as A, CheckpointCommand as K, ClusterCommand as U, ConfigCommand as G,
         ContainerCommand as C, DiscoveryCommand as D, EngineCommand as E, MigrationCommand as M,
@@ -204,14 +204,14 @@ fn outcomes() -> Vec<Outcome> {
             lag_millis: 0,
             restored_from: 0,
             version: 8,
-            blob: crate::state::tests::migration_fixture::stored(1).blob,
+            blob: crate::tests::migration_fixture::stored(1).blob,
             epoch: 7,
             at: Timestamp(9),
         }),
         Outcome::MigrationBegun(MigrationId(9)),
         Outcome::Selected(vec![ContainerId(10)]),
         Outcome::PoolCreated(PoolId(11)),
-        Outcome::Errands(crate::state::tests::property::hub_commands::answers()),
+        Outcome::Errands(crate::tests::property::hub_commands::answers()),
         Outcome::InboxPut { created: true },
         Outcome::DeadLetters(12),
         Outcome::MailboxPurged(13),
@@ -315,9 +315,9 @@ proptest! {
         for (revision, (_, term, proposal)) in (1..).zip(&entries) {
             state.apply(revision, *term, proposal);
         }
-        let bytes = crate::state::tests::property::invariants::bytes(&state);
+        let bytes = crate::tests::property::invariants::bytes(&state);
         let back = State::read_from(&*bytes).unwrap();
-        prop_assert_eq!(crate::state::tests::property::invariants::bytes(&back), bytes.clone());
+        prop_assert_eq!(crate::tests::property::invariants::bytes(&back), bytes.clone());
         prop_assert_eq!(&back.index, &state.index);
         for length in (0..bytes.len()).step_by(7) {
             prop_assert!(State::read_from(&bytes[..length]).is_err());
@@ -330,12 +330,8 @@ proptest! {
 fn the_cluster_version_of_a_snapshot_is_known_from_its_beginning_alone() {
     let finalize = Command::Cluster(ClusterCommand::Finalize { version: 7 });
     let mut state = State::default();
-    state.apply(
-        1,
-        1,
-        &crate::state::tests::property::invariants::unkeyed(&finalize),
-    );
-    let mut bytes = crate::state::tests::property::invariants::bytes(&state);
+    state.apply(1, 1, &crate::tests::property::invariants::unkeyed(&finalize));
+    let mut bytes = crate::tests::property::invariants::bytes(&state);
     let rest = bytes.len() - 1;
     bytes[rest] = 0xff;
     assert!(State::read_from(&*bytes).is_err());

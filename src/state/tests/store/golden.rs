@@ -14,15 +14,13 @@ use super::codec::{COMMANDS, number};
 use crate::{
     command::HubCommand,
     model::golden::golden,
-    state::{
-        store::sections::Reader,
-        tests::{
-            property::{
-                commands::{command, proposal_of},
-                invariants,
-            },
-            *,
+    store::sections::Reader,
+    tests::{
+        property::{
+            commands::{command, proposal_of},
+            invariants,
         },
+        *,
     },
 };
 
@@ -31,11 +29,11 @@ fn proposals() -> Vec<(u64, Proposal)> {
     let mut runner = TestRunner::deterministic();
     // Among all the others, a move would seldom find a replica and two containers that are well.
     let moving = prop_oneof![
-        crate::state::tests::property::agent_commands::agent().prop_map(Command::Agent),
-        crate::state::tests::property::migration_commands::moving()
+        crate::tests::property::agent_commands::agent().prop_map(Command::Agent),
+        crate::tests::property::migration_commands::moving()
     ];
     let (most, moving) = (proposal_of(command()).boxed(), proposal_of(moving).boxed());
-    let hub = proposal_of(crate::state::tests::property::hub_commands::hub()).boxed();
+    let hub = proposal_of(crate::tests::property::hub_commands::hub()).boxed();
     let next = |n| {
         let strategy = match n {
             ..4_000 => &most,
@@ -57,7 +55,7 @@ fn commands_of_before_are_read_as_they_were_written() {
         new.entry(name).or_insert(bytes);
     }
     assert_eq!(new.len(), COMMANDS);
-    for (name, bytes) in golden("state/tests/golden/commands.txt", new) {
+    for (name, bytes) in golden("tests/golden/commands.txt", new) {
         let read: Proposal = postcard::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
         let expected = name.strip_prefix("command-").unwrap().parse::<usize>().unwrap();
         assert_eq!(number(&read.command), expected, "{name}");
@@ -93,12 +91,12 @@ fn snapshots() -> BTreeMap<String, Vec<u8>> {
 fn during_a_purge() -> Vec<u8> {
     let mut bench = StateFixture::with_hub(&[2], serde_json::json!({}));
     let posts = (0..1025)
-        .map(|n| crate::state::tests::hub::fixture::post(&n.to_string(), "a2"))
+        .map(|n| crate::tests::hub::fixture::post(&n.to_string(), "a2"))
         .collect();
     bench
         .send_all(
-            &crate::state::tests::hub::fixture::operator(None),
-            crate::state::tests::hub::fixture::sending(posts),
+            &crate::tests::hub::fixture::operator(None),
+            crate::tests::hub::fixture::sending(posts),
         )
         .unwrap();
     let purge = HubCommand::PurgeMailbox("a2".parse().unwrap());
@@ -113,7 +111,7 @@ fn note_snapshots(run: &[(u64, Proposal)], found: &mut BTreeMap<String, Vec<u8>>
     let world = invariants::world().into_iter();
     let world = world.map(|command| (1, invariants::unkeyed(&command)));
     for (revision, (term, mut proposal)) in (1..).zip(world.chain(run.iter().cloned())) {
-        crate::state::tests::property::fitting::fit(&state, &mut proposal.command);
+        crate::tests::property::fitting::fit(&state, &mut proposal.command);
         state.apply(revision, term, &proposal);
         if found.len() < SECTIONS {
             let bytes = invariants::bytes(&state);
@@ -136,7 +134,7 @@ fn snapshots_of_before_are_read_as_they_were_written() {
         "only these were ever there: {:?}",
         new.keys()
     );
-    for (name, bytes) in golden("state/tests/golden/snapshots.txt", new) {
+    for (name, bytes) in golden("tests/golden/snapshots.txt", new) {
         assert!(sections(&bytes).contains(&name), "{name}");
         let state = State::read_from(&*bytes).unwrap_or_else(|error| panic!("{name}: {error:?}"));
         let again = invariants::bytes(&state);

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{
     model::Desired,
-    state::tests::{
+    tests::{
         property::{
             commands::proposal,
             fitting::fit,

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use crate::state::tests::{
+use crate::tests::{
     property::{
         commands::proposal,
         fitting::fit,

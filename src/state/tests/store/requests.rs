@@ -2,11 +2,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{
-    command::ConfigCommand,
-    model::TokenId,
-    state::{store::idempotency::KEEP_AT_MOST, tests::*},
-};
+use crate::{command::ConfigCommand, model::TokenId, store::idempotency::KEEP_AT_MOST, tests::*};
 
 fn put(value: &'static str, condition: Precondition) -> Command {
     Command::Config(ConfigCommand::Put {

@@ -2,10 +2,8 @@
 
 use std::{fs, path::PathBuf};
 
-use quorate::{
-    client::{EventFilter, Page, types::CheckpointView},
-    model::{EventType, digest},
-};
+use quorate_client::{EventFilter, Page, types::CheckpointView};
+use quorate_model::{EventType, digest};
 use serde_json::{Value, json};
 
 use crate::stage::{IDLE, Stage};

@@ -4,7 +4,8 @@ mod saves;
 
 use std::fs;
 
-use quorate::{client::types::AgentView, model::AgentState};
+use quorate_client::types::AgentView;
+use quorate_model::AgentState;
 use serde_json::{Value, json};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use quorate::model::{Timestamp, hub::MAX_LOGGED_STATE_BYTES};
+use quorate_model::{Timestamp, hub::MAX_LOGGED_STATE_BYTES};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::client::Condition;
+use quorate_client::Condition;
 use serde_json::{Value, json};
 
 use super::{key, with_bank, with_bank_on};

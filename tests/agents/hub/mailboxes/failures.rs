@@ -3,10 +3,8 @@
 use std::{fs, path::PathBuf, time::Duration};
 
 use nix::sys::signal::Signal;
-use quorate::{
-    client::{Page, types::DeadLettersRequest},
-    model::{digest, hub::DeadReason},
-};
+use quorate_client::{Page, types::DeadLettersRequest};
+use quorate_model::{digest, hub::DeadReason};
 
 use super::{create_inbox, ids, mailbox, message, receive};
 use crate::support::Cluster;

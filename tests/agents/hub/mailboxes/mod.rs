@@ -4,13 +4,11 @@ mod failures;
 mod fairness;
 mod purging;
 
-use quorate::{
-    client::{
-        Client, Page,
-        types::{InboxRequest, MailboxView},
-    },
-    model::hub::{MailboxPolicy, MessageView, NewMessage, ReceiveRequest},
+use quorate_client::{
+    Client, Page,
+    types::{InboxRequest, MailboxView},
 };
+use quorate_model::hub::{MailboxPolicy, MessageView, NewMessage, ReceiveRequest};
 
 /// Creates the inbox `ops`, in which one failed attempt makes a dead letter.
 async fn create_inbox(client: &Client, ack_seconds: u32) {

@@ -1,9 +1,7 @@
 //! Purging mailboxes and dead letters, and what the audit log records of that.
 
-use quorate::{
-    client::{AuditFilter, Client, Page, types::DeadLettersRequest},
-    model::hub::NewMessages,
-};
+use quorate_client::{AuditFilter, Client, Page, types::DeadLettersRequest};
+use quorate_model::hub::NewMessages;
 
 use super::{create_inbox, ids, message, receive};
 use crate::{stage::Stage, support::Cluster};

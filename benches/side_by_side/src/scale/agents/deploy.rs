@@ -3,7 +3,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use quorate::model::{AgentId, DisconnectPolicy, ReplicaId};
+use quorate_model::{AgentId, DisconnectPolicy, ReplicaId};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

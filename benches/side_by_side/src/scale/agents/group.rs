@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate::{
-    client::types::{List, ReplicaCounts},
-    model::{AgentId, DisconnectPolicy, MAX_REPLICAS},
-};
+use quorate_client::types::{List, ReplicaCounts};
+use quorate_model::{AgentId, DisconnectPolicy, MAX_REPLICAS};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use tokio::time::{Instant, sleep};

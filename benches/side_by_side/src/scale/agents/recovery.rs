@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use quorate::model::DisconnectPolicy;
+use quorate_model::DisconnectPolicy;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use quorate::model::Revision;
+use quorate_model::Revision;
 use serde::Serialize;
 
 /// A snapshot's name is this and its revision.

@@ -2,8 +2,8 @@
 
 use super::{Detail, Findings, quantity};
 use crate::{
-    api::cluster::queries::tables::mailboxes::is_full,
     api_types::AttentionType as Type,
+    cluster::queries::tables::mailboxes::is_full,
     model::{
         Scope,
         hub::{Address, MailboxId},

@@ -17,12 +17,12 @@ use super::{
     reasons::{Explainer, Output},
 };
 use crate::{
-    api::cluster::{
+    api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
+    cluster::{
         backup,
         health::describe_unsaved,
         monitor::{Problems, describe_full_disk},
     },
-    api_types::{Attention, AttentionItem, AttentionType as Type, Severity},
     model::{
         AgentState, Container, ContainerState, Desired, DrainState, EngineState, HealthStatus, ObjectKind,
         POOL_LABEL, RolloutState, Scope, Timestamp,

@@ -7,23 +7,21 @@ use axum::{
 
 use super::{Entry, TableQuery, namespaced_parameters};
 use crate::{
-    api::{
-        App, Routes,
-        cluster::queries::{
-            digests::AgentDigest,
-            filters::TextFilter,
-            reasons::{Explainer, Output},
-        },
-        openapi::parameters::{AgentColumns, Fresh, InNamespace, Limited, NameSearch, Offset, Selected},
-    },
+    App, Routes,
     api_types::{AgentRow, TablePage},
+    cluster::queries::{
+        digests::AgentDigest,
+        filters::TextFilter,
+        reasons::{Explainer, Output},
+    },
     http::Problem,
     model::{AgentState, Rollout},
+    openapi::parameters::{AgentColumns, Fresh, InNamespace, Limited, NameSearch, Offset, Selected},
     security::Action,
 };
 
 /// The sortable columns.
-pub(in crate::api) const COLUMNS: &[&str] = &[
+pub(crate) const COLUMNS: &[&str] = &[
     "name",
     "state",
     "ready",

@@ -7,21 +7,19 @@ use axum::{
 
 use super::{Entry, PARAMETERS, TableQuery};
 use crate::{
-    api::{
-        App, Routes,
-        cluster::queries::{digests::Digests, filters::TextFilter},
-        openapi::parameters::{ContainerColumns, Fresh, Limited, NameSearch, Offset, Selected},
-        request::resource::named,
-    },
+    App, Routes,
     api_types::{ContainerRow, TablePage},
+    cluster::queries::{digests::Digests, filters::TextFilter},
     http::Problem,
     model::{AgentState, Container, ContainerState, Engine, Name, POOL_LABEL, Pool, PoolId, Resources},
+    openapi::parameters::{ContainerColumns, Fresh, Limited, NameSearch, Offset, Selected},
+    request::resource::named,
     security::Action,
     state,
 };
 
 /// The sortable columns. `cpu` and `memory` are the allocated share of the capacity.
-pub(in crate::api) const COLUMNS: &[&str] = &["name", "state", "replicas", "cpu", "memory", "since"];
+pub(crate) const COLUMNS: &[&str] = &["name", "state", "replicas", "cpu", "memory", "since"];
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: containers)
@@ -66,7 +64,7 @@ pub(super) async fn containers(State(app): State<App>, request: Request) -> Resu
 }
 
 /// The name of a container's engine.
-pub(in crate::api::cluster::queries) fn engine_name<'a>(
+pub(in crate::cluster::queries) fn engine_name<'a>(
     state: &'a state::State,
     container: &Container,
 ) -> Option<&'a Name> {

@@ -7,24 +7,23 @@ use axum::{
 
 use super::{Entry, TableQuery, namespaced_parameters};
 use crate::{
-    api::{
-        App, Routes,
-        access::auth::clock,
-        cluster::queries::filters::TextFilter,
-        openapi::parameters::{Fresh, InNamespace, Limited, MailboxColumns, NameSearch, Offset, Selected},
-    },
-    api_types::{MailboxRow, MailboxState, MailboxView, TablePage},
+    App, Routes,
+    access::auth::clock,
+    api_types::{MailboxRow, MailboxState, TablePage},
+    cluster::queries::filters::TextFilter,
     http::Problem,
     model::{
         Agent,
         hub::{MailboxId, MailboxPolicy},
     },
+    openapi::parameters::{Fresh, InNamespace, Limited, MailboxColumns, NameSearch, Offset, Selected},
     security::Action,
     state::{self, Mailbox, Usage},
+    views,
 };
 
 /// The sortable columns. `age` is that of the oldest waiting message.
-pub(in crate::api) const COLUMNS: &[&str] = &["name", "state", "waiting", "bytes", "age", "dead_letters"];
+pub(crate) const COLUMNS: &[&str] = &["name", "state", "waiting", "bytes", "age", "dead_letters"];
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: mailboxes)
@@ -50,7 +49,7 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
         view.json(&query.page(state.revision(), entries, |entry| {
             Some(MailboxRow {
                 state: entry.state(),
-                mailbox: MailboxView::new(entry.id, entry.mailbox, state, now)?,
+                mailbox: views::mailbox(entry.id, entry.mailbox, state, now)?,
             })
         }))
     });
@@ -58,7 +57,7 @@ pub(super) async fn mailboxes(State(app): State<App>, request: Request) -> Resul
 }
 
 /// Whether messages and dead letters use 90 % of a limit. A mailbox rejects messages before it reaches `max_bytes` exactly.
-pub(in crate::api::cluster::queries) fn is_full(used: Usage, policy: &MailboxPolicy) -> bool {
+pub(in crate::cluster::queries) fn is_full(used: Usage, policy: &MailboxPolicy) -> bool {
     let is_near = |used: u64, limit: u32| used * 10 >= u64::from(limit) * 9;
     is_near(used.messages, policy.max_messages) || is_near(used.bytes, policy.max_bytes)
 }

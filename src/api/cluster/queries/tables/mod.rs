@@ -3,17 +3,17 @@
 //! A table scans light [`Entry`] values that borrow from the state, and builds rows only for the entries on the page. Unlike
 //! lists, tables page by offset, so a row can be missed or repeated if the cluster changes between two pages.
 
-pub(in crate::api) mod agents;
-pub(in crate::api) mod containers;
-pub(in crate::api) mod mailboxes;
-pub(in crate::api) mod replicas;
+pub(crate) mod agents;
+pub(crate) mod containers;
+pub(crate) mod mailboxes;
+pub(crate) mod replicas;
 
 use super::{
     filters::{AnyOf, MAX_OFFSET, TextFilter, number},
     ranking::{Ranked, Tally, Window},
 };
 use crate::{
-    api::Routes,
+    Routes,
     api_types::TablePage,
     http::{
         Problem,

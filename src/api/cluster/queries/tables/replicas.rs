@@ -7,24 +7,22 @@ use axum::{
 
 use super::{Entry, PARAMETERS, TableQuery};
 use crate::{
-    api::{
-        App, Routes,
-        cluster::queries::{
-            filters::TextFilter,
-            reasons::{Explainer, Output},
-        },
-        openapi::parameters::{Fresh, Limited, NameSearch, Offset, ReplicaColumns, Selected},
-        request::resource::{Named, named},
-    },
+    App, Routes,
     api_types::{ReplicaRow, TablePage},
+    cluster::queries::{
+        filters::TextFilter,
+        reasons::{Explainer, Output},
+    },
     http::Problem,
     model::{Agent, AgentState, Container, Name, ObjectKind, PlacementRole, ReplicaId},
+    openapi::parameters::{Fresh, Limited, NameSearch, Offset, ReplicaColumns, Selected},
+    request::resource::{Named, named},
     security::Action,
     state::{self, ReplicaStatus},
 };
 
 /// The sortable columns.
-pub(in crate::api) const COLUMNS: &[&str] = &["name", "state", "restarts", "generation"];
+pub(crate) const COLUMNS: &[&str] = &["name", "state", "restarts", "generation"];
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: of_agent, in_container)

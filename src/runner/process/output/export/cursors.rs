@@ -16,15 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use super::LogLabels;
 use crate::{
+    agents::dirs::{Dirs, placements_in},
     model::{OutputLine, OutputSource, PlacementId, Timestamp},
-    runner::{
-        agents::dirs::{Dirs, placements_in},
-        process::output::{
-            CURRENT,
-            archive::MOST_LOGS,
-            read::last_lines,
-            tail::{self, Position},
-        },
+    process::output::{
+        CURRENT,
+        archive::MOST_LOGS,
+        read::last_lines,
+        tail::{self, Position},
     },
 };
 
@@ -300,7 +298,7 @@ fn last_line(dir: &Path) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{model::ContainerId, runner::process::output::write::LogWriter};
+    use crate::{model::ContainerId, process::output::write::LogWriter};
 
     fn watching(logs: &Path, ids: impl IntoIterator<Item = u64>) -> Cursors {
         let mut cursors = Cursors::new(logs.into(), "cursor");

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     model::{ContainerId, Generation, Name, PlacementId, RunnerTelemetry},
-    runner::process::handle::Launch,
+    process::handle::Launch,
 };
 
 /// The origin of a log. It is saved with the cursor, so a new field needs a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::runner) struct LogLabels {
+pub(crate) struct LogLabels {
     pub agent: Name,
     pub replica: u32,
     pub generation: Generation,

@@ -25,11 +25,13 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use self::cursors::{Backlog, Chunk, Cursors};
-pub(in crate::runner) use self::labels::LogLabels;
+pub(crate) use self::labels::LogLabels;
 use crate::{
+    agents::dirs::Dirs,
+    blocking,
     model::{ExportReport, PlacementId, RunnerTelemetry, TelemetrySignal},
     otlp::Exporter,
-    runner::{agents::dirs::Dirs, blocking, process::handle::Launch},
+    process::handle::Launch,
     task::spawn_boxed,
 };
 
@@ -44,7 +46,7 @@ const REPRINT: Duration = Duration::from_secs(10);
 
 /// The export of all logs of a runner.
 #[derive(Debug)]
-pub(in crate::runner) struct OutputExport {
+pub(crate) struct OutputExport {
     dirs: Dirs,
     settings: watch::Sender<Arc<RunnerTelemetry>>,
     collector: Arc<Destination>,

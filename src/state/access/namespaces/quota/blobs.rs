@@ -5,9 +5,9 @@
 //! the promise.
 
 use crate::{
+    State,
     command::{NewSave, Rejection},
     model::{NamespaceQuota, NamespaceUsage, ReplicaId, text::byte_size},
-    state::State,
 };
 
 /// The sums over the namespaces that have one kind of quota.
@@ -39,12 +39,12 @@ impl State {
     }
 
     /// The sum of all quotas `blob_bytes`.
-    pub(in crate::state) fn promised_blob_bytes(&self) -> u64 {
+    pub(crate) fn promised_blob_bytes(&self) -> u64 {
         self.reserved_blobs().limits
     }
 
     /// The usage and the size of the part of `blobs.quota` that no namespace reserves. It is `None` if nothing is reserved.
-    pub(in crate::state) fn unreserved_blobs(&self, quota: u64) -> Option<(u64, u64)> {
+    pub(crate) fn unreserved_blobs(&self, quota: u64) -> Option<(u64, u64)> {
         let Reserved { limits, unused } = self.reserved_blobs();
         let size = quota.checked_sub(limits).filter(|_| limits > 0)?;
         Some((self.blob_bytes().saturating_sub(limits - unused), size))
@@ -56,12 +56,12 @@ impl State {
         Some((self.usage_in(self.holdings(name)?).blob_bytes, limit))
     }
 
-    pub(in crate::state) fn is_over_blob_quota(&self, name: &str) -> bool {
+    pub(crate) fn is_over_blob_quota(&self, name: &str) -> bool {
         self.blob_quota_of(name).is_some_and(|(used, limit)| used > limit)
     }
 
     /// Checks a change that replaces `old` by `new` bytes of blobs, for the namespace that owns `name`.
-    pub(in crate::state) fn check_blob_quota(&self, name: &str, old: u64, new: u64) -> Result<(), Rejection> {
+    pub(crate) fn check_blob_quota(&self, name: &str, old: u64, new: u64) -> Result<(), Rejection> {
         let Some((namespace, (used, limit))) = self.namespace_of(name).zip(self.blob_quota_of(name)) else {
             return Ok(());
         };
@@ -71,12 +71,7 @@ impl State {
     }
 
     /// Checks that `bytes` more for the owner of `name` take no room that is reserved for another namespace.
-    pub(in crate::state) fn check_unreserved(
-        &self,
-        name: &str,
-        bytes: u64,
-        quota: u64,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn check_unreserved(&self, name: &str, bytes: u64, quota: u64) -> Result<(), Rejection> {
         let own = self.blob_quota_of(name);
         let own_room = own.map_or(0, |(used, limit)| limit.saturating_sub(used));
         if !self.is_v4() || bytes <= own_room {
@@ -112,7 +107,7 @@ impl State {
     }
 
     /// The name of a replica's agent. It is empty, and so in no namespace, if the agent is gone.
-    pub(in crate::state) fn agent_name(&self, replica: ReplicaId) -> &str {
+    pub(crate) fn agent_name(&self, replica: ReplicaId) -> &str {
         self.agent(replica.agent)
             .map_or("", |agent| agent.spec.name.as_str())
     }
@@ -148,7 +143,7 @@ impl State {
 
     /// Like [`Self::room_for_save`], for some chunks of a save. The session has checked the whole save, but other saves may have been
     /// admitted at the same time. The command does not say whether the save shrinks; if it does, it is smaller than the latest one.
-    pub(in crate::state) fn room_for_chunks(
+    pub(crate) fn room_for_chunks(
         &self,
         replica: ReplicaId,
         bytes: u64,
@@ -160,7 +155,7 @@ impl State {
     }
 
     /// Whether 80 % of a replica's room are used: of its namespace's quota, or else of the unreserved part of `blobs.quota`.
-    pub(in crate::state) fn is_short_of_blobs(&self, replica: ReplicaId, quota: u64) -> bool {
+    pub(crate) fn is_short_of_blobs(&self, replica: ReplicaId, quota: u64) -> bool {
         if self.namespaces.is_empty() {
             return false;
         }

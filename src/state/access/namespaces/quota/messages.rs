@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::shares::share_of;
 use crate::{
+    MAX_HUB_BYTES, State,
     model::{
         Namespace, NamespaceName,
         hub::{HubError, HubErrorKind, MailboxId, OutgoingMessage},
         text::byte_size,
     },
-    state::{MAX_HUB_BYTES, State},
 };
 
 /// The hub without its reserve for nearly empty mailboxes.
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// The unused part of all quotas `mailbox_bytes`. Nothing is reserved while they add up to more than the hub can keep.
-    pub(in crate::state) fn reserved_hub_bytes(&self) -> u64 {
+    pub(crate) fn reserved_hub_bytes(&self) -> u64 {
         let reserved = self.reserved(|quota, usage| (quota.mailbox_bytes, usage.mailbox_bytes));
         if self.is_v4() && reserved.limits <= SHARED_BYTES {
             reserved.unused
@@ -39,7 +39,7 @@ impl State {
     }
 
     /// The unused part of a namespace's quota `mailbox_bytes`, or 0 if it has none.
-    pub(in crate::state) fn unused_mailbox_quota(&self, namespace: &Namespace) -> u64 {
+    pub(crate) fn unused_mailbox_quota(&self, namespace: &Namespace) -> u64 {
         let limit = namespace.spec.quota.mailbox_bytes.unwrap_or(0);
         limit.saturating_sub(self.namespace_mailbox_bytes(namespace.name.as_str()))
     }
@@ -57,7 +57,7 @@ impl State {
     ///
     /// # Errors
     /// `MailboxFull`, if no recipient is left.
-    pub(in crate::state) fn remove_over_quota(
+    pub(crate) fn remove_over_quota(
         &self,
         recipients: &mut Vec<MailboxId>,
         post: &OutgoingMessage,

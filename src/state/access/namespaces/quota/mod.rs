@@ -17,9 +17,10 @@ use std::collections::BTreeSet;
 
 use super::usage::{is_finished, is_one_off, usage_of};
 use crate::{
+    State,
+    cluster::quota::sizes_with_units,
     command::Rejection,
     model::{Agent, AgentSpec, Desired, Namespace, NamespaceUsage},
-    state::{State, cluster::quota::sizes_with_units},
 };
 
 /// The suffix that `quorate deploy` adds to an agent's name for the job that runs its release command.
@@ -78,7 +79,7 @@ impl State {
     }
 
     /// Checks the spec of a new agent, or one that replaces `current`, against the quota of its namespace.
-    pub(in crate::state) fn check_agent_quota(
+    pub(crate) fn check_agent_quota(
         &self,
         current: Option<&AgentSpec>,
         spec: &AgentSpec,
@@ -117,7 +118,7 @@ impl State {
     }
 
     /// Checks that a finished job has room to run again. Any other agent still holds its part of the quota.
-    pub(in crate::state) fn check_job_start(&self, agent: &Agent) -> Result<(), Rejection> {
+    pub(crate) fn check_job_start(&self, agent: &Agent) -> Result<(), Rejection> {
         let namespace = self.namespace_of(&agent.spec.name);
         let Some(namespace) = namespace.filter(|_| self.has_freed_quota(agent)) else {
             return Ok(());

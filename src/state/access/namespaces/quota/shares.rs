@@ -5,17 +5,15 @@
 
 use super::messages::MIN_SHARE;
 use crate::{
+    MAX_KEY_MEMORY, State,
+    access::namespaces::owned,
+    bundles::MAX_BUNDLES,
+    cluster::quota::{
+        MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_INBOXES, MAX_SECRETS, MAX_SERVICES, MAX_SPEC_TOTAL_BYTES,
+        MAX_SUBSCRIPTIONS_IN_ALL, Shared,
+    },
     command::Rejection,
     model::{AgentId, AgentSpec, MAX_IMAGES, Namespace, NamespaceName, service_of_key},
-    state::{
-        MAX_KEY_MEMORY, State,
-        access::namespaces::owned,
-        bundles::MAX_BUNDLES,
-        cluster::quota::{
-            MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_INBOXES, MAX_SECRETS, MAX_SERVICES, MAX_SPEC_TOTAL_BYTES,
-            MAX_SUBSCRIPTIONS_IN_ALL, Shared,
-        },
-    },
 };
 
 const ALL: [Shared; 11] = [
@@ -107,12 +105,7 @@ impl State {
     }
 
     /// Checks that the namespace that owns `name` may take `more` of a limit.
-    pub(in crate::state) fn check_share(
-        &self,
-        name: &str,
-        shared: Shared,
-        more: u64,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn check_share(&self, name: &str, shared: Shared, more: u64) -> Result<(), Rejection> {
         let Some(namespace) = self.namespace_of(name).filter(|_| more > 0 && self.is_v4()) else {
             return Ok(());
         };
@@ -164,7 +157,7 @@ impl State {
     }
 
     /// The unit, the usage and the size of a namespace's share of each limit that is at least half used.
-    pub(in crate::state) fn share_usage<'a>(
+    pub(crate) fn share_usage<'a>(
         &'a self,
         namespace: &'a Namespace,
     ) -> impl Iterator<Item = (&'static str, u64, u64)> + use<'a> {

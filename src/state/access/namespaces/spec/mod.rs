@@ -14,6 +14,7 @@ mod containers;
 use std::fmt::Display;
 
 use crate::{
+    State,
     command::Rejection,
     model::{
         Affinity, AgentSpec, BundleId, Bundles, Dependency, Expose, HostName, Injection, Namespace,
@@ -21,7 +22,6 @@ use crate::{
         hub::{AddressPattern, Allow},
         name_prefix,
     },
-    state::State,
 };
 
 type Verdict = Result<(), Rejection>;
@@ -287,7 +287,7 @@ impl SpecCheck<'_> {
     fn bundle(&self, id: BundleId) -> Verdict {
         match self.state.shows_bundle(self.scope, id) {
             true => Ok(()),
-            false => Err(crate::state::bundles::missing(id)),
+            false => Err(crate::bundles::missing(id)),
         }
     }
 

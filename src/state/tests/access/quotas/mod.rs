@@ -14,7 +14,7 @@ use crate::{
         Desired, NamespaceUsage,
         hub::{Commit, Fetch, HubErrorKind},
     },
-    state::tests::{
+    tests::{
         hub::fixture::post,
         migration_fixture::{changing, stored, writer},
         *,

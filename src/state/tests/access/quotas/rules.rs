@@ -4,23 +4,19 @@ use serde_json::{Value, json};
 
 use super::{limit, usage};
 use crate::{
+    Limit, MAX_HUB_BYTES,
+    cluster::quota::MAX_SECRETS,
     command::{AgentEdit, CheckpointCommand, NewSave, SaveCommand, Stored},
     model::{
         Blob, Desired,
         hub::{HubErrorKind, MailboxId},
         save::{SaveLink, Segment},
     },
-    state::{
-        Limit, MAX_HUB_BYTES,
-        cluster::quota::MAX_SECRETS,
-        tests::{
-            access::fixture::{
-                assert_rejected, deploying, desiring, putting_inbox, putting_secret, updating,
-            },
-            hub::fixture::post,
-            migration_fixture::{changing, stored, writer},
-            *,
-        },
+    tests::{
+        access::fixture::{assert_rejected, deploying, desiring, putting_inbox, putting_secret, updating},
+        hub::fixture::post,
+        migration_fixture::{changing, stored, writer},
+        *,
     },
 };
 

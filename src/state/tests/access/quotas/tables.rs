@@ -13,16 +13,14 @@ use super::{
     rules::{checkpoint, running, save, stage},
 };
 use crate::{
+    PARTS,
     model::BlobOwner,
-    state::{
-        PARTS,
-        tests::{
-            access::fixture::{
-                assert_rejected, deleting_inbox, deploying, putting_config, putting_inbox, putting_secret,
-                putting_state,
-            },
-            *,
+    tests::{
+        access::fixture::{
+            assert_rejected, deleting_inbox, deploying, putting_config, putting_inbox, putting_secret,
+            putting_state,
         },
+        *,
     },
 };
 

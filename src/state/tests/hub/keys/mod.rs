@@ -11,7 +11,7 @@ use super::{fixture::*, *};
 use crate::{
     command::{AgentEdit, KeyCommand},
     model::hub::{CommitRequest, CommitResult, MessageView, StateOwner, StateValue, VersionedState},
-    state::tests::{migration_fixture::changing, property::invariants::bytes},
+    tests::{migration_fixture::changing, property::invariants::bytes},
 };
 
 const AGENT: AgentId = AgentId(2);

@@ -133,10 +133,10 @@ fn commands_and_snapshots_stay_readable() {
     ];
     let commands = commands.map(|(name, command)| (name, Command::Hub(command)));
     assert!(commands.iter().all(|(_, command)| command.since() == 2));
-    stays("state/tests/golden/keys.txt", commands);
+    stays("tests/golden/keys.txt", commands);
 
     let recorded = golden(
-        "state/tests/golden/key_snapshots.txt",
+        "tests/golden/key_snapshots.txt",
         [("snapshot".into(), bytes(&bench.state))],
     );
     let read = State::read_from(&*recorded["snapshot"]).unwrap();

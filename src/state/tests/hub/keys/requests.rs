@@ -117,5 +117,5 @@ fn the_commands_for_slow_work_need_version_3_and_keep_their_encoding() {
         ("retry", update(json!({"retry": {}}))),
     ];
     assert!(commands.iter().all(|(_, command)| command.since() == 3));
-    stays("state/tests/golden/requests.txt", commands);
+    stays("tests/golden/requests.txt", commands);
 }

@@ -1,10 +1,14 @@
 //! Reads the data directories of release `0d13ebb`, for `quorate cluster upgrade-data`.
 //!
-//! This is the only module that knows that format, and it never writes to such a directory.
+//! This is the only crate that knows that format, and it never writes to such a directory.
 //!
 //! The directories of all managers are read together, because one manager's directory does not show whether the end of its
 //! Raft log was acknowledged, or whether it missed entries. Within a quorum, the log that would win an election contains every
 //! acknowledged write, so that log becomes the state of all managers.
+//!
+//! This crate is internal, and any release may change it. The crate `quorate` maps all crates.
+
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 mod apply;
 mod command;
@@ -25,11 +29,9 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use self::stores::Replayed;
-use crate::{
-    model::{ManagerId, Member},
-    security::{Ca, Trust},
-    state::State,
-};
+use quorate_model::{ManagerId, Member};
+use quorate_security::{Ca, Trust};
+use quorate_state::State;
 
 /// Whether `dir` is a manager's data directory of `0d13ebb`. Later releases keep the CA in a keyring.
 pub fn is_manager_dir(dir: &Path) -> bool {
