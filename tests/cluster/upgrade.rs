@@ -213,9 +213,9 @@ async fn a_cluster_is_upgraded_back_and_forward_and_finalized_while_it_works() {
     );
     let client = cluster.client_of_all();
     let finalized = client.finalize().await.unwrap();
-    assert_eq!((finalized.before, finalized.version), (4, 5));
+    assert_eq!((finalized.before, finalized.version), (5, 6));
     let again = client.finalize().await.unwrap();
-    assert_eq!((again.before, again.version), (5, 5));
+    assert_eq!((again.before, again.version), (6, 6));
     let deployed = deploy_newer(&cluster, 1).await;
     assert!(deployed.status.success(), "{deployed:?}");
 
@@ -257,7 +257,7 @@ async fn a_new_cluster_begins_with_all_that_its_managers_speak() {
     cluster
         .eventually("it has their version", async || {
             let status = client.cluster_status().await;
-            status.is_ok_and(|status| status.version == 5)
+            status.is_ok_and(|status| status.version == 6)
         })
         .await;
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use utoipa::ToSchema;
 
 /// The version that they came with.
-pub const SINCE: u16 = 5;
+pub const SINCE: u16 = 6;
 
 /// Whether this process has to treat a field of an answer as unknown, although it was built with it.
 pub fn is_unknown(field: &str) -> bool {

@@ -29,7 +29,7 @@ impl Versions {
     /// version** is one of them, the lowest that all managers speak; what came with a later one is not used before
     /// the cluster is finalized at it. Whatever an older manager can't read counts the last one up.
     pub fn of_managers() -> Self {
-        Self::between(1, if plays_next!() { 5 } else { 4 })
+        Self::between(1, if plays_next!() { 6 } else { 5 })
     }
 
     /// One version alone.

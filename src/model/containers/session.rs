@@ -23,7 +23,10 @@ use crate::{
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::between(11, SAVES_VERSION);
+pub const PROTOCOL: Versions = Versions::between(11, DETAILS_VERSION);
+
+/// The version from which a report may carry fields beside the text of its reason.
+pub const DETAILS_VERSION: u16 = 15;
 
 /// The version that added the calls for incremental saves.
 pub const SAVES_VERSION: u16 = 14;

@@ -165,6 +165,11 @@ impl State {
         self.cluster_version >= 4
     }
 
+    /// Whether the cluster is finalized at version 5, so that the fields and commands of that version may be stored.
+    pub fn is_v5(&self) -> bool {
+        self.cluster_version >= 5
+    }
+
     /// The id the next manager gets.
     pub fn next_manager(&self) -> ManagerId {
         self.next_manager
