@@ -36,6 +36,11 @@
 //! | config, secret | named, versioned values, together called *inputs*; a secret is sent only to the runners of agents that use it |
 //! | checkpoint | the saved state of a replica |
 //! | state directory | a directory of a replica that its runner saves as the checkpoint |
+//! | save | a checkpoint of a replica's files: its state directory, kept files and volumes (see `docs/internals/save-format.md`) |
+//! | cut | a state of those files that a crash could have left; a runner takes one for each save |
+//! | delta | what one save adds to the previous one: new blocks, and changes of the directory tree |
+//! | fold | the leader's compaction of a save's deltas, which keeps the files and drops the overwritten blocks |
+//! | sync | the setting `sync` of a spec, which holds an agent's responses and messages until a save has every write that preceded them |
 //! | bundle | an immutable archive of an agent's code or dependencies, named by its SHA-256 |
 //! | blob | the bytes of a checkpoint, a bundle or a large message, which managers store as a file outside the log |
 //! | migration | a move of a replica to another container; it can be cancelled until its *cutover* |
