@@ -123,6 +123,37 @@ fn pages_that_the_code_names_exist() {
 }
 
 #[test]
+fn paths_that_the_pages_for_contributors_name_exist() {
+    let root = reference::root();
+    let mut pages = vec![root.join("CONTRIBUTING.md")];
+    for dir in ["docs/contributing", "docs/internals"] {
+        pages.extend(files(&root.join(dir), &["md"]));
+    }
+    let mut wrong = Vec::new();
+    let mut named = 0;
+    for page in pages {
+        let text = fs::read_to_string(&page).unwrap();
+        let spans = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
+        for path in spans.filter_map(repository_path) {
+            named += 1;
+            if !root.join(path).exists() {
+                wrong.push(format!("{}: {path}", page.display()));
+            }
+        }
+    }
+    assert!(named > 100, "hardly any path is named");
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The first word of a code span, if it starts with a folder of the repository and has no `<placeholder>`.
+fn repository_path(span: &str) -> Option<&str> {
+    let path = span.split(' ').next()?;
+    let (top, _) = path.split_once('/')?;
+    let is_ours = !top.is_empty() && !NOT_OURS.contains(&top) && reference::root().join(top).is_dir();
+    (is_ours && !path.contains('<')).then_some(path)
+}
+
+#[test]
 fn what_leads_nowhere_is_found() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
     let text =
