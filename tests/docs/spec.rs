@@ -58,7 +58,7 @@ fn without_null(schema: &Value) -> &Value {
 /// Returns the doc comment of each variant of an enum in `src/model`, in order.
 fn variant_descriptions(name: &str) -> Vec<String> {
     let start = format!("\npub enum {name} {{\n");
-    let mut sources = files(&root().join("src/model/model"), &["rs"]).into_iter();
+    let mut sources = files(&root().join("src/model"), &["rs"]).into_iter();
     let body = sources
         .find_map(|path| Some(fs::read_to_string(path).unwrap().split_once(&start)?.1.to_owned()))
         .unwrap_or_else(|| panic!("src/model has no enum {name}"));
