@@ -90,7 +90,7 @@ fn source(path: PathBuf) -> Source {
 /// the crate's name.
 fn layer(crate_dir: &Path, name: &str) -> String {
     let lib = fs::read_to_string(root().join(crate_dir).join("lib.rs")).unwrap();
-    if ["lib", "main", "build"].contains(&name) || lib.contains(&format!("//! | `{name}` |")) {
+    if name == "main" || lib.contains(&format!("//! | `{name}` |")) {
         return name.to_owned();
     }
     crate_dir.file_name().unwrap().to_string_lossy().into_owned()
@@ -165,8 +165,9 @@ fn members(group: &str) -> Vec<String> {
 fn path(text: &str) -> Option<String> {
     let part = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     let text = text.trim_start();
-    let path = &text[..text.find(|c| !part(c)).unwrap_or(text.len())];
-    (!path.is_empty()).then(|| path.trim_end_matches(':').to_owned())
+    let (path, rest) = text.split_at(text.find(|c| !part(c)).unwrap_or(text.len()));
+    // An exported macro is at the crate's root, whichever module defines it.
+    (!path.is_empty() && !rest.starts_with('!')).then(|| path.trim_end_matches(':').to_owned())
 }
 
 /// The modules of one crate, each with the others that it may import.
@@ -184,7 +185,7 @@ fn maps(sources: &[Source]) -> BTreeMap<&Path, Map> {
         })
         .collect()
     };
-    let roots = sources.iter().filter(|source| source.module == "lib");
+    let roots = sources.iter().filter(|source| source.path.ends_with("lib.rs"));
     roots
         .map(|lib| (lib.crate_dir.as_path(), map(&lib.text)))
         .collect()
@@ -200,8 +201,12 @@ fn modules_import_what_their_crate_lists() {
     let sources = sources();
     let mut wrong = Vec::new();
     for (crate_dir, listed) in maps(&sources) {
+        // The root has code of its own only in a crate that has a layer of its name.
+        let has_own_layer = listed.keys().any(|layer| crate_dir.ends_with(layer));
         let is_module = |source: &&Source| {
-            source.crate_dir == crate_dir && !matches!(source.module.as_str(), "lib" | "main" | "build")
+            source.crate_dir == crate_dir
+                && !source.path.ends_with("main.rs")
+                && (has_own_layer || !source.path.ends_with("lib.rs"))
         };
         let lib = crate_dir.join("lib.rs");
         let foreign = foreign_names(sources.iter().find(|source| source.path == lib).unwrap());
@@ -299,11 +304,7 @@ fn no_module_reaches_another_by_super() {
 fn libraries_have_one_user_each() {
     let mut wrong = Vec::new();
     for Source {
-        path,
-        crate_dir,
-        module,
-        code,
-        ..
+        path, module, code, ..
     } in sources()
     {
         for (library, users) in OWNED {
@@ -314,9 +315,7 @@ fn libraries_have_one_user_each() {
                 let ends = !rest.starts_with(char::is_alphanumeric);
                 begins && (rest.starts_with("::") || ends && code[..at].ends_with("use "))
             });
-            // A crate's root is part of the layer that has the crate's name.
-            let is_user = |user: &&str| *user == module || module == "lib" && crate_dir.ends_with(user);
-            if uses && !users.iter().any(is_user) {
+            if uses && !users.contains(&module.as_str()) {
                 wrong.push(format!("{}: `{library}` is for {users:?} only", path.display()));
             }
         }
