@@ -147,11 +147,8 @@ pub fn has_directory(mut file: &std::fs::File, name: &str) -> io::Result<bool> {
 }
 
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.
-pub fn digest_during<T>(path: &Path, work: impl FnOnce() -> T) -> (io::Result<Blob>, T) {
-    resume_digest_during(path, &Digest::default(), work)
-}
-
-/// Like [`digest_during`], but skips the first bytes of the file, which `prefix` already covers.
+///
+/// It skips the first bytes of the file, which `prefix` already covers.
 pub fn resume_digest_during<T>(
     path: &Path,
     prefix: &Digest,

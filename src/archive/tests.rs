@@ -159,7 +159,7 @@ fn packing_refuses_what_unpacking_would() {
 fn the_digest_covers_what_is_appended_meanwhile() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_owned();
-    let (blob, ()) = digest_during(&path, || {
+    let (blob, ()) = resume_digest_during(&path, &digest::Digest::default(), || {
         for piece in ["one, ", "two"] {
             // The hashing thread reaches the end of the file first.
             thread::sleep(Duration::from_millis(30));

@@ -39,8 +39,6 @@ pub(crate) struct RunnerServices {
     pub saves: SaveServices,
     /// Whether replicas start from their last save after a reboot, and not from the local disk.
     pub restore_after_reboot: bool,
-    /// Whether state directories are saved as whole archives, even if the managers take incremental saves.
-    pub save_archives: bool,
     pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
@@ -95,7 +93,6 @@ impl RunnerServices {
             state: Arc::new(StateStore::new(&dirs.agents)),
             saves: SaveServices::default(),
             restore_after_reboot: config.agents.restore_after_reboot,
-            save_archives: config.agents.save_archives,
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             export: OutputExport::new(dirs.clone(), config.agents.print_output),

@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{download, snapshot::Snapshot, spool::spool, transfer};
+use super::{download, spool::spool, transfer};
 use crate::{
     agents::{context::RunnerServices, placement::DesiredPlacement},
     backoff::Backoff,
@@ -319,48 +319,16 @@ impl CheckpointFile {
                 self.save_as_file(files, self.path(SENT), blob, condition.clone())
                     .await
             }
-            None => Ok(self.commit(epoch, condition, blob, None).await?.version),
+            None => Ok(self.commit(epoch, condition, blob).await?.version),
         }
     }
 
-    /// Saves the archive of a state directory, unless it is the latest checkpoint and `is_last` is false. The last save
-    /// always reaches the managers: it replaces any chunk that they have lost, and outdates any save that is still on its way.
-    ///
-    /// # Errors
-    /// As [`Self::save`].
-    pub(super) async fn save_snapshot(
-        &self,
-        epoch: Revision,
-        snapshot: Snapshot,
-        is_last: bool,
-    ) -> Result<Checkpoint, Problem> {
-        let _turn = self.turn.lock().await;
-        if let Some(same) = self
-            .latest()
-            .filter(|latest| latest.blob == snapshot.blob && !is_last)
-        {
-            return Ok(same);
-        }
-        let moved = tokio::fs::rename(&snapshot.path, self.path(SENT)).await;
-        moved.map_err(|error| Problem::new(Code::NoRoom, error.to_string()))?;
-        self.commit(epoch, &Precondition::Any, snapshot.blob, Some(&snapshot.chunks))
-            .await
-    }
-
-    /// Deletes the archive of a save that failed, to make room for the next one.
-    pub(super) async fn discard_unsent(&self) {
-        let _turn = self.turn.lock().await;
-        // The next archive replaces it in any case.
-        let _ = self.clear(SENT).await;
-    }
-
-    /// Sends the spooled file to the managers, whole or as these chunks. The caller holds the turn.
+    /// Sends the spooled file to the managers. The caller holds the turn.
     async fn commit(
         &self,
         epoch: Revision,
         condition: &Precondition,
         blob: Blob,
-        chunks: Option<&[Blob]>,
     ) -> Result<Checkpoint, Problem> {
         let (began, mut pauses, path) = (Instant::now(), PAUSES, self.path(SENT));
         let mut in_doubt = false;
@@ -377,27 +345,13 @@ impl CheckpointFile {
                 }
                 return Err(unexpected_version(current));
             }
-            let (placement, uplink) = (self.placement, &self.facilities.uplink);
-            let (answer, may_be_saved) = match chunks {
-                None => {
-                    let call = RunnerCall::PutCheckpoint {
-                        placement,
-                        epoch,
-                        blob,
-                        after,
-                    };
-                    transfer::send(uplink, &call, &path).await
-                }
-                Some(chunks) => {
-                    let call = RunnerCall::PutDirectory {
-                        placement,
-                        epoch,
-                        blob,
-                        after,
-                    };
-                    transfer::send_chunks(uplink, &call, &path, chunks).await
-                }
+            let call = RunnerCall::PutCheckpoint {
+                placement: self.placement,
+                epoch,
+                blob,
+                after,
             };
+            let (answer, may_be_saved) = transfer::send(&self.facilities.uplink, &call, &path).await;
             in_doubt |= may_be_saved;
             let why = match answer {
                 CallResponse::Saved(saved) => {

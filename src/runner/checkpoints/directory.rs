@@ -47,7 +47,7 @@ pub(crate) fn thaw(home: &Path, shim: i32) {
     }
 }
 
-/// Deletes the archives that a runner has left if it was killed during a save. Blocks.
+/// Deletes the archives that a runner before version 0.5 has left if it was killed during a save. Blocks.
 fn remove_archives(entry: &Path) -> io::Result<()> {
     let mut archives =
         entries(entry).filter(|path| path.extension().is_some_and(|extension| extension == "tar"));
@@ -128,7 +128,7 @@ impl Actor {
         let (uplink, latest) = (&self.context.facilities.uplink, self.checkpoint.latest());
         let mut pauses = checkpoint::PAUSES;
         let ask = async {
-            while marker.epoch != order.epoch && marker.dirty && unused::can_ask(uplink) {
+            while marker.epoch != order.epoch && marker.dirty {
                 match unused::status(uplink, self.context.container, &marker).await {
                     Some(status) => return status == DirectoryStatus::Current,
                     None => sleep(pauses.next_max_delay()).await,

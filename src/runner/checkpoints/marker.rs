@@ -173,15 +173,6 @@ impl Marker {
         self.write_locked(parent)
     }
 
-    /// Writes the marker, unless another writer has changed it from `expected`.
-    pub(super) fn replace(&self, parent: &Path, expected: &Self) -> io::Result<()> {
-        let _lock = lock(parent)?;
-        if Self::try_read(parent)?.as_ref() != Some(expected) {
-            return Ok(());
-        }
-        self.write_locked(parent)
-    }
-
     fn write_locked(&self, parent: &Path) -> io::Result<()> {
         let new = parent.join(FILE).with_extension("new");
         fs::write(&new, serde_json::to_vec(self)?)?;
@@ -202,7 +193,7 @@ impl Marker {
     }
 
     /// Records a save whose files have just been flushed.
-    pub(super) fn add_unconfirmed(&mut self, save: BlobId) {
+    fn add_unconfirmed(&mut self, save: BlobId) {
         let save = save.to_string();
         if self.unconfirmed.contains(&save) {
             return;
@@ -307,9 +298,10 @@ mod tests {
             epoch: 6,
             ..old.clone()
         };
-        old.write(dir.path()).unwrap();
-        next.replace(dir.path(), &old).unwrap();
-        old.replace(dir.path(), &old).unwrap();
+        next.write(dir.path()).unwrap();
+        old.record_cut(dir.path(), Some(Ok(())), save(10), Some(BlobId([11; 32])))
+            .unwrap();
+        Marker::record_save(dir.path(), save(11).unwrap(), true).unwrap();
         assert_eq!(Marker::read(dir.path()), Some(next));
     }
 }

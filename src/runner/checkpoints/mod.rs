@@ -10,7 +10,6 @@ pub(super) mod ownership;
 mod restore;
 mod retry;
 pub(super) mod save;
-mod save_archive;
 mod snapshot;
 mod spool;
 pub(super) mod store;

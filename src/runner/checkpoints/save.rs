@@ -19,9 +19,6 @@ const TICK: Duration = Duration::from_millis(500);
 /// The delay from the first write after a quiet tick to its save. The rest of a transaction usually fits in, which spares a pause.
 const SETTLE: Duration = Duration::from_millis(10);
 
-/// The interval between saves as whole archives, if the spec has none.
-const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
-
 /// How long a save is retried before its failure is reported. An election and a new session fit in well.
 const SAVED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -63,6 +60,10 @@ impl From<CallResponse> for SaveError {
         match response {
             CallResponse::Fenced(why) | CallResponse::Quota(why) => Self::permanent(why),
             CallResponse::Failed(why) => Self::temporary(why),
+            CallResponse::NeedsArchive => Self::temporary(
+                "the cluster version is below 4: upgrade the managers, or run `quorate cluster finalize`"
+                    .into(),
+            ),
             _ => Self::temporary("unexpected response from the manager".into()),
         }
     }
@@ -131,10 +132,7 @@ impl Actor {
             .spec
             .checkpoint
             .map_or(0, |policy| policy.every_seconds);
-        let interval = match every {
-            0 if saver.needs_archive => ARCHIVE_INTERVAL,
-            seconds => Duration::from_secs(seconds.into()),
-        };
+        let interval = Duration::from_secs(every.into());
         self.checkpoint.set_note(saver.note());
         if saver
             .unsaved_since()
@@ -293,9 +291,6 @@ impl Actor {
             spec: order.spec.clone(),
             should_flush: self.keeps_through_reboots(),
         };
-        if saver.needs_archive {
-            return self.save_archive(order, attempt).await.map(|()| true);
-        }
         let (began, is_saved) = (Instant::now(), self.save_changes(saver, attempt).await?);
         if is_saved {
             barrier.record_save(began, is_last);

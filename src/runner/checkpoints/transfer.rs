@@ -92,35 +92,6 @@ pub(crate) async fn send(uplink: &Uplink, call: &RunnerCall, path: &Path) -> (Ca
     (answer, in_doubt)
 }
 
-/// As [`send`], for the archive of a state directory. Only the `chunks` that the manager asks for are sent.
-pub(crate) async fn send_chunks(
-    uplink: &Uplink,
-    call: &RunnerCall,
-    path: &Path,
-    chunks: &[Blob],
-) -> (CallResponse, bool) {
-    let mut admitted = false;
-    let sent = async {
-        let (mut stream, _place) = uplink.call(call).await.map_err(CallResponse::Failed)?;
-        let mut file = File::open(path).await.map_err(failed)?;
-        admitted = true;
-        let mut offset = 0;
-        for (chunk, is_missing) in chunks.iter().zip(offer_chunks(&mut stream, chunks).await?) {
-            if is_missing {
-                file.seek(SeekFrom::Start(offset)).await.map_err(failed)?;
-                copy((&mut file).take(chunk.bytes), &mut stream)
-                    .await
-                    .map_err(failed)?;
-            }
-            offset += chunk.bytes;
-        }
-        hear(&mut stream).await
-    };
-    let answer = sent.await.unwrap_or_else(|last| last);
-    let in_doubt = admitted && matches!(answer, CallResponse::Failed(_));
-    (answer, in_doubt)
-}
-
 /// Adds to the file at `path` what it lacks of a checkpoint.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use super::{marker::Marker, transfer::hear};
 use crate::{
     agents::context::RunnerServices,
     blocking,
-    model::{CallResponse, ContainerId, DirectoryStatus, RunnerCall, session::DETACHED_VERSION},
+    model::{CallResponse, ContainerId, DirectoryStatus, RunnerCall},
     streams::uplink::Uplink,
 };
 
@@ -25,9 +25,6 @@ pub(super) async fn status(
     if origin.container != container {
         return Some(DirectoryStatus::Superseded);
     }
-    if !can_ask(uplink) {
-        return None;
-    }
     let call = RunnerCall::CheckDirectory {
         replica: origin.replica,
         epoch: marker.epoch,
@@ -38,11 +35,6 @@ pub(super) async fn status(
         Ok(CallResponse::Directory(status)) => Some(status),
         _ => None,
     }
-}
-
-/// Whether the manager is of version 0.3 or later.
-pub(super) fn can_ask(uplink: &Uplink) -> bool {
-    uplink.protocol() >= DETACHED_VERSION
 }
 
 /// Sets aside the unused directories that are superseded, and deletes those of deleted agents. It never returns.

@@ -27,18 +27,14 @@ use crate::{
     checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
     kept::scope::Scope,
     model::{
-        AgentSpec, CallResponse, Checkpoint, MAX_STATE_DIR_BYTES, RunnerCall, error_chain,
+        AgentSpec, CallResponse, Checkpoint, RunnerCall, error_chain,
         save::{SaveAge, SaveHeader, SaveLink},
-        session::SAVES_VERSION,
     },
     process::shims::Shims,
     save_format::Tree,
 };
 
-/// How often the managers are asked whether they take incremental saves by now.
-const ASK_FORMAT_EVERY: Duration = Duration::from_secs(5);
-
-/// How often they are asked whether they still have the latest save. An idle replica would not notice its loss otherwise.
+/// How often the managers are asked whether they still have the latest save. An idle replica would not notice its loss otherwise.
 const ASK_LOSS_EVERY: Duration = Duration::from_secs(600);
 
 /// The rest after a cut is twice as long as the cut, up to this. It leaves most of a processor to a program with large files.
@@ -51,8 +47,6 @@ pub(crate) struct Saver {
     restore: Option<u64>,
     /// When the managers last confirmed that the directory is open.
     opened: Option<Instant>,
-    /// Whether they only take archives.
-    pub needs_archive: bool,
     /// The latest checkpoint, and whether the next save is a delta on top of it.
     base: (Option<Checkpoint>, bool),
     /// The directory's parent, and the changes since `base`.
@@ -103,12 +97,7 @@ impl Saver {
 
     /// Whether it is time for [`Actor::open_directory`].
     pub(crate) fn must_open(&self) -> bool {
-        let interval = if self.needs_archive {
-            ASK_FORMAT_EVERY
-        } else {
-            ASK_LOSS_EVERY
-        };
-        self.opened.is_none_or(|at| at.elapsed() >= interval)
+        self.opened.is_none_or(|at| at.elapsed() >= ASK_LOSS_EVERY)
     }
 
     /// Whether an attempt may find anything to save.
@@ -251,46 +240,26 @@ async fn with_lock<T: Send + 'static>(
 }
 
 impl Actor {
-    /// Tells the managers that a process may write to the directory, and learns how they want it saved.
+    /// Tells the managers that a process may write to the directory, and learns their latest checkpoint.
     pub(crate) async fn open_directory(
         &self,
         saver: &mut Saver,
         order: &DesiredPlacement,
     ) -> Result<(), SaveError> {
         let uplink = &self.context.facilities.uplink;
-        // After an incremental save the directory is opened in any case, so that going back is reported.
-        // An archive has only the state directory, and is too slow for output to wait for it.
-        let allows_archive = !order.spec.keeps_files() && !order.spec.is_sync();
-        let wants_archive = self.context.facilities.save_archives && allows_archive;
-        let is_archived = wants_archive && self.checkpoint.latest().is_none_or(|latest| !latest.incremental);
-        let fits_archive = |latest: Checkpoint| latest.blob.bytes <= MAX_STATE_DIR_BYTES;
-        let response = if uplink.protocol() < SAVES_VERSION || is_archived {
-            CallResponse::NeedsArchive
-        } else {
-            let call = RunnerCall::OpenDirectory {
-                placement: self.id,
-                epoch: order.epoch,
-                restore: saver.restore,
-            };
-            let (mut stream, _place) = uplink.call(&call).await.map_err(SaveError::temporary)?;
-            hear(&mut stream).await?
+        let call = RunnerCall::OpenDirectory {
+            placement: self.id,
+            epoch: order.epoch,
+            restore: saver.restore,
         };
-        match response {
-            CallResponse::Opened { latest, takes_delta }
-                if !(wants_archive && latest.is_none_or(fits_archive)) =>
-            {
-                self.checkpoint.set_latest(latest);
-                saver.rebase(latest, takes_delta);
-                (saver.needs_archive, saver.restore) = (false, None);
-            }
-            CallResponse::Opened { .. } | CallResponse::NeedsArchive if allows_archive => {
-                *saver = Saver {
-                    needs_archive: true,
-                    ..Saver::default()
-                }
-            }
+        let (mut stream, _place) = uplink.call(&call).await.map_err(SaveError::temporary)?;
+        let (latest, takes_delta) = match hear(&mut stream).await? {
+            CallResponse::Opened { latest, takes_delta } => (latest, takes_delta),
             other => return Err(other.into()),
-        }
+        };
+        self.checkpoint.set_latest(latest);
+        saver.rebase(latest, takes_delta);
+        saver.restore = None;
         saver.opened = Some(Instant::now());
         Ok(())
     }
@@ -397,7 +366,7 @@ impl Actor {
                         .1,
                 )
             }
-            Ok(CallResponse::Opened { .. } | CallResponse::NeedsArchive) => {
+            Ok(CallResponse::Opened { .. }) => {
                 (saver.opened, saver.tracked, saver.pending) = (None, None, None);
                 Err(SaveError::temporary(
                     "the latest checkpoint has changed, or is damaged".into(),

@@ -100,9 +100,6 @@ pub struct AgentsConfig {
     /// After a reboot, restore each state directory from its last save instead of using the files on the disk.
     #[serde(default)]
     pub restore_after_reboot: bool,
-    /// Save state directories as whole archives, as runners before version 0.4 do.
-    #[serde(default)]
-    pub save_archives: bool,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -128,7 +125,6 @@ impl Default for AgentsConfig {
             unnamed_users: false,
             print_output: false,
             restore_after_reboot: false,
-            save_archives: false,
         }
     }
 }

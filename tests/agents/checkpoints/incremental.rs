@@ -235,18 +235,14 @@ async fn deleting_a_saved_file_makes_room_for_a_large_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_was_written_for_archives_still_gets_them() {
+async fn the_checkpoint_file_is_an_archive_of_the_directory_at_each_start() {
     const IN_FILE: &str = "tar -xOf $QUORATE_CHECKPOINT notes";
     let mut stage = deployed(Stage::with_processes(&[]).await).await;
     inside(&stage, "printf thursday >notes").await;
     stage.ok("agent restart app --wait").await;
     assert_eq!(inside(&stage, IN_FILE).await, "thursday");
 
-    stage
-        .add_process_with("b", |command| {
-            _ = command.env("QUORATE_AGENTS_SAVE_ARCHIVES", "true")
-        })
-        .await;
+    stage.add_process("b").await;
     stage.ok("container cordon a").await;
     pause(&stage).await;
     stage.ok("agent resume app --wait").await;
@@ -256,13 +252,5 @@ async fn a_program_that_was_written_for_archives_still_gets_them() {
     );
     stage.ok("agent restart app --wait").await;
     assert_eq!(inside(&stage, "cat notes").await, "friday");
-    let listed = stage
-        .client
-        .checkpoints_without_digests("app", &Page::default())
-        .await
-        .unwrap();
-    assert_eq!(
-        inside(&stage, "sha256sum <$QUORATE_CHECKPOINT").await[..64],
-        listed.items.last().unwrap().sha256
-    );
+    assert_eq!(inside(&stage, IN_FILE).await, "friday");
 }
