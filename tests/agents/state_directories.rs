@@ -180,12 +180,11 @@ async fn a_directory_from_before_a_reboot_is_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_restore_after_reboot_a_directory_is_set_aside_until_its_agent_is_deleted() {
+async fn after_a_reboot_an_unsynced_directory_is_set_aside_until_its_agent_is_deleted() {
     let mut stage = Stage::without_docker(Cluster::of(3)).await;
     stage
         .add_process_with("a", |command| {
             command.env("QUORATE_ASSESS_EVERY", "1s");
-            command.env("QUORATE_AGENTS_RESTORE_AFTER_REBOOT", "true");
         })
         .await;
     stage
@@ -198,6 +197,10 @@ async fn with_restore_after_reboot_a_directory_is_set_aside_until_its_agent_is_d
     let path = directory(&stage).await;
     fs::write(path.join("notes"), "torn").unwrap();
     pretend_reboot(&path);
+    // As after a disk error.
+    let marker = path.with_extension("json");
+    let text = fs::read_to_string(&marker).unwrap();
+    fs::write(marker, text.replace(r#""synced":true"#, r#""synced":false"#)).unwrap();
 
     stage.ok("agent restart app --wait").await;
     assert!(!directory(&stage).await.join("notes").exists());

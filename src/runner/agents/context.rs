@@ -37,8 +37,6 @@ pub(crate) struct RunnerServices {
     pub dirs: Dirs,
     pub state: Arc<StateStore>,
     pub saves: SaveServices,
-    /// Whether replicas start from their last save after a reboot, and not from the local disk.
-    pub restore_after_reboot: bool,
     pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
@@ -92,7 +90,6 @@ impl RunnerServices {
             groups: Groups::find(in_container && config.adopted.is_none()),
             state: Arc::new(StateStore::new(&dirs.agents)),
             saves: SaveServices::default(),
-            restore_after_reboot: config.agents.restore_after_reboot,
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             export: OutputExport::new(dirs.clone(), config.agents.print_output),

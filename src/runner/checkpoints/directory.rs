@@ -89,7 +89,7 @@ impl Actor {
     /// With `sync` the save is the safer copy: it has all that was delivered, while a power cut can tear a file that the program
     /// rewrites without `fsync`. Output then need not wait for the local disk either.
     pub(super) fn keeps_through_reboots(&self) -> bool {
-        !self.context.facilities.restore_after_reboot && !self.orders.borrow().spec.is_sync()
+        !self.orders.borrow().spec.is_sync()
     }
 
     /// Makes this placement, which has no process, the owner of its replica's directory.

@@ -48,8 +48,6 @@ pub(crate) struct Limit {
     groups: BTreeSet<PathBuf>,
     /// A group that only bounds its processes. It asked for none, so it runs also where it can't enter that.
     process_group: Option<PathBuf>,
-    /// Bytes, by rlimit.
-    memory: Option<u64>,
     /// Resident bytes, by polling.
     watch: Option<MemoryWatch>,
     /// Processes and threads of its user, by rlimit.
@@ -70,7 +68,6 @@ impl Limit {
         let process_group = self.process_group.iter();
         groups
             .chain(process_group.map(|dir| format!("--process-cgroup={}", dir.display())))
-            .chain(self.memory.map(|bytes| format!("--memory={bytes}")))
             .chain(
                 self.watch
                     .iter()
@@ -85,7 +82,6 @@ impl Limit {
         match (name, value.parse()) {
             ("--cgroup", _) => _ = self.groups.insert(value.into()),
             ("--process-cgroup", _) => self.process_group = Some(value.into()),
-            ("--memory", Ok(bytes)) => self.memory = Some(bytes),
             ("--processes", Ok(most)) => self.processes = Some(most),
             ("--resident", _) => {
                 let (bytes, counter) = value.split_once(':').unwrap_or_default();
@@ -125,23 +121,16 @@ impl Limit {
         if let Some(most) = self.processes {
             lower(Resource::RLIMIT_NPROC, most)?;
         }
-        if let Some(bytes) = self.memory {
-            lower(Resource::RLIMIT_DATA, bytes)?;
-        }
         Ok(())
     }
 
     /// For the record.
     pub(crate) fn words(&self) -> Option<&'static str> {
-        match (&self.memory_group, self.memory, self.limits_cpu) {
+        match (&self.memory_group, &self.watch, self.limits_cpu) {
             (Some(_), _, true) => Some("memory and CPU are limited by cgroup"),
             (Some(_), _, false) => Some("memory is limited by cgroup"),
-            (None, Some(_), true) => Some("memory is limited by rlimit, and CPU by cgroup"),
-            (None, Some(_), false) => Some("memory is limited by rlimit"),
-            (None, None, true) if self.watch.is_some() => {
-                Some("memory is limited by polling, and CPU by cgroup")
-            }
-            (None, None, false) if self.watch.is_some() => Some("memory is limited by polling"),
+            (None, Some(_), true) => Some("memory is limited by polling, and CPU by cgroup"),
+            (None, Some(_), false) => Some("memory is limited by polling"),
             (None, None, true) => Some("CPU is limited by cgroup"),
             (None, None, false) => None,
         }
@@ -192,8 +181,6 @@ fn counter(dir: &Path, file: &str, key: &str) -> Option<u64> {
 #[derive(Debug, Clone)]
 pub(crate) struct Cgroups {
     parents: Vec<PathBuf>,
-    /// Whether `RLIMIT_DATA` replaces polling where no group limits memory.
-    memory_rlimit: bool,
 }
 
 impl Cgroups {
@@ -212,10 +199,7 @@ impl Cgroups {
         for dir in &parents {
             hand_down(dir);
         }
-        Self {
-            parents,
-            memory_rlimit: config.memory_rlimit,
-        }
+        Self { parents }
     }
 
     fn of(&self, id: PlacementId) -> impl Iterator<Item = PathBuf> {
@@ -242,13 +226,10 @@ impl Cgroups {
         set(&dirs, ["memory.swap.max"; 2], bytes);
         let unenforced = bytes.filter(|_| memory_group.is_none());
         Limit {
-            memory: unenforced.filter(|_| self.memory_rlimit),
-            watch: unenforced
-                .filter(|_| !self.memory_rlimit)
-                .map(|bytes| MemoryWatch {
-                    bytes,
-                    counter: run_dir.join("oom-kills"),
-                }),
+            watch: unenforced.map(|bytes| MemoryWatch {
+                bytes,
+                counter: run_dir.join("oom-kills"),
+            }),
             processes: own_user.then_some(processes),
             memory_group: memory_group.clone(),
             limits_cpu: cpu_group.is_some(),

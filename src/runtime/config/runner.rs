@@ -88,18 +88,12 @@ pub struct AgentsConfig {
     pub first_user_id: u32,
     /// Control groups in which the runner may make one for each agent.
     pub cgroups: Vec<PathBuf>,
-    /// Without control groups, limit each process's memory with `RLIMIT_DATA` instead of polling resident memory.
-    #[serde(default)]
-    pub memory_rlimit: bool,
     /// Do not add agents' own users to the user database.
     #[serde(default)]
     pub unnamed_users: bool,
     /// Print agents' output as JSON lines on the runner's standard output.
     #[serde(default)]
     pub print_output: bool,
-    /// After a reboot, restore each state directory from its last save instead of using the files on the disk.
-    #[serde(default)]
-    pub restore_after_reboot: bool,
 }
 
 /// How far agents are kept apart, where the runner may do it.
@@ -121,10 +115,8 @@ impl Default for AgentsConfig {
             // Above what people have, and within what most user name spaces have.
             first_user_id: 40_000,
             cgroups: Vec::new(),
-            memory_rlimit: false,
             unnamed_users: false,
             print_output: false,
-            restore_after_reboot: false,
         }
     }
 }

@@ -108,24 +108,12 @@ async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs Docker"]
-async fn memory_is_limited_as_the_container_allows_and_death_by_it_is_told() {
+async fn a_job_that_exhausts_its_containers_memory_is_told_so_and_spares_its_neighbour() {
     let mut stage = Stage::with(&[]).await;
     let greedy = "exec dd if=/dev/zero of=/dev/null bs=900M count=1";
-    stage
-        .add(
-            "a",
-            "--memory 300m --memory-swap 300m -e QUORATE_AGENTS_MEMORY_RLIMIT=true",
-        )
-        .await;
+    stage.add("a", "--memory 300m --memory-swap 300m").await;
     stage.deploy("neighbour", IDLE, json!({})).await;
     let before = stage.running("neighbour").await;
-    stage
-        .fails(
-            &format!("agent run --rm --memory 64MiB -- {greedy}"),
-            1,
-            "memory is limited by rlimit",
-        )
-        .await;
     stage
         .fails(
             &format!("agent run --rm -- {greedy}"),
