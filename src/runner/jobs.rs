@@ -26,11 +26,11 @@ use super::{
         placement::{Actor, DesiredPlacement},
     },
     blocking,
+    files::sync::holds_result,
     process::{
         program::{ending, exit_code},
         shim_link::ShimExit,
     },
-    sync::holds_result,
 };
 use crate::{
     backoff::Backoff,
@@ -251,7 +251,13 @@ impl Actor {
     /// Reports the end of a process that is not started again, after its files and its output.
     pub(super) async fn finish(&self, order: &DesiredPlacement, mut outcome: Outcome, restarts: u32) {
         let is_held = holds_result(&order.spec, outcome.code);
-        if is_held && let Err(failure) = self.save_within(order, restarts, Duration::MAX).await {
+        if is_held
+            && let Err(failure) = self
+                .files
+                .schedule
+                .save_within(order, restarts, Duration::MAX)
+                .await
+        {
             (outcome.code, outcome.reason) = (None, format!("{}; {failure}", outcome.reason));
         }
         if let Err(error) = self.record_attempt(order, restarts, Some(outcome.clone())).await {
@@ -260,7 +266,12 @@ impl Actor {
         let (state, exit_code) = (outcome.state(), outcome.code);
         let reason = match is_held {
             true => outcome.reason,
-            false => self.save_before_leaving(order, outcome.reason, restarts).await,
+            false => {
+                self.files
+                    .schedule
+                    .save_before_leaving(order, outcome.reason, restarts)
+                    .await
+            }
         };
         let (tails, export) = (&self.context.facilities.tails, &self.context.facilities.export);
         tokio::join!(

@@ -27,19 +27,16 @@ mod access;
 mod agents;
 pub mod bridge;
 mod bundles;
-mod checkpoints;
 mod connection;
 mod containers;
 mod error;
+mod files;
 mod hub;
 mod isolation;
 mod jobs;
-mod kept;
 mod liveness;
 mod process;
-mod saves;
 mod streams;
-mod sync;
 
 use std::{
     fs::File,
@@ -95,7 +92,7 @@ use crate::{
         ContainerId, HostInfo, IncarnationClaim, Labels, Resources, Revision, error_chain,
         session::{Hello, PlacementReport},
     },
-    security::{JoinToken, files},
+    security::{JoinToken, files::claim_dir},
     task::{run_blocking, spawn_boxed},
 };
 
@@ -126,7 +123,7 @@ pub async fn run_with_shim(
     shutdown: CancellationToken,
 ) -> Result<(), RunnerError> {
     let dir = config.data_dir.clone();
-    files::claim_dir(&dir)?;
+    claim_dir(&dir)?;
     let held = containers::incarnation::lock(&dir)?;
     let adopted = config.adopted.is_some().then_some(&*dir);
     let last_words = TerminationLog::new(adopted);

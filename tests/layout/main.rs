@@ -1,5 +1,6 @@
 //! Checks the rules of the source that Cargo cannot enforce: the imports between the modules of one crate, and the size of files.
 
+mod files;
 mod tiers;
 
 use std::{

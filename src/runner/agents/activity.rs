@@ -12,7 +12,7 @@ use tokio::{
 
 use super::placement::DesiredPlacement;
 use crate::{
-    checkpoints::transfer::hear,
+    files::remote::transfer::hear,
     model::{CallResponse, PlacementId, ProcessActivity, RunnerCall},
     streams::uplink::Uplink,
 };

@@ -14,10 +14,10 @@ use super::dirs::Dirs;
 use crate::{
     blocking,
     bundles::cache::{BUNDLES_DIR, BundleCache},
-    checkpoints::store::StateStore,
     config::RunnerConfig,
     connection::reports::Reports,
     containers::{host_info, incarnation},
+    files::{services::SaveServices, store::StateStore},
     hub::link::HubLink,
     isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb},
     liveness::lease::Lease,
@@ -28,7 +28,6 @@ use crate::{
         program::Inherited,
         stray::{self, Mark},
     },
-    saves::SaveServices,
     streams::{proxy::Proxy, uplink::Uplink},
 };
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DATA/agents/PLACEMENT/    work/, code/, checkpoint, run.json, ending until the placement leaves
-//! DATA/agents/replicas/     the state directories; see `checkpoints::store`
+//! DATA/agents/replicas/     the state directories; see `files::store`
 //! DATA/agents/bundles/      the unpacked bundles, shared by all placements
 //! DATA/logs/PLACEMENT/      output.log, output.log.1, *.cursor         for a while after that
 //! DATA/logs/.changed/       an empty file for each log that has grown since its last upload

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     blocking,
-    kept::volumes,
+    files::kept::volumes,
     process::{
         exec,
         handle::Process,
@@ -51,10 +51,10 @@ impl Actor {
         if let Err(words) = Scope::of(&order.spec) {
             return ProcessEnd::not_started(words);
         }
-        if let Err(why) = self.claim_directory(order).await {
+        if let Err(why) = self.files.directory.claim(order).await {
             return ProcessEnd::not_started(why);
         }
-        let Some(keep) = self.is_directory_current(order).await else {
+        let Some(keep) = self.files.directory.is_current(order).await else {
             return ProcessEnd::Ordered;
         };
         let (services, home, spec) = (self.context.facilities.clone(), self.home(), order.spec.clone());
@@ -67,12 +67,12 @@ impl Actor {
             Ok(place) => place.confinement.user,
             Err(why) => return ProcessEnd::not_started(why),
         };
-        if let Err(error) = self.checkpoint.give_to(owner).await {
+        if let Err(error) = self.files.checkpoint.give_to(owner).await {
             return ProcessEnd::not_started(format!(
                 "cannot give the agent access to its checkpoint: {error}"
             ));
         }
-        if let Err(end) = Box::pin(self.restore_directory(order, keep, owner)).await {
+        if let Err(end) = Box::pin(self.files.directory.prepare(order, keep, owner)).await {
             return end;
         }
         if let Err(why) = self.seed_kept_files(order, owner).await {
@@ -135,7 +135,7 @@ impl Actor {
             Ok((setup, listener)) => {
                 process.join(&setup.launch.shims);
                 // The file may be missing or old. The process has read what it needs, and one that asks gets the latest.
-                let _ = self.checkpoint.give_to(setup.files.owner).await;
+                let _ = self.files.checkpoint.give_to(setup.files.owner).await;
                 Lifecycle {
                     actor: self,
                     order,

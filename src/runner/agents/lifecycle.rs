@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     blocking,
+    files::sync::Gate,
     http::Listener,
     hub::AgentHub,
     liveness::boot_instant::BootInstant,
@@ -32,7 +33,6 @@ use crate::{
         },
     },
     streams::proxy::Endpoint,
-    sync::Gate,
 };
 
 /// The exit code of a process that ran for too long, as `timeout(1)` has it.
@@ -117,7 +117,7 @@ impl Lifecycle<'_> {
         let lease = self.order.is_exclusive().then(|| actor.context.lease.clone());
         let (record, home) = (self.setup.record.clone(), facilities.dirs.home(actor.id));
         let process = (actor.id, blocking(move || record.receiver(&home)).await);
-        let gate = Gate::new(&self.order.spec, actor.checkpoint.barrier());
+        let gate = Gate::new(&self.order.spec, actor.files.status.barrier());
         let endpoint = Endpoint::new(
             &self.setup.files,
             self.setup.record.chosen_port,
@@ -145,14 +145,17 @@ impl Lifecycle<'_> {
             orders: actor.orders.clone(),
             signs,
             lease,
-            checkpoint: actor.checkpoint.clone(),
+            checkpoint: actor.files.checkpoint.clone(),
             wanted: cues.wanted.clone(),
         };
         let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
-        let saved = actor.keep_saving(self.order.clone(), self.setup.launch.shims.clone());
+        let saved = actor
+            .files
+            .schedule
+            .keep_saving(self.order.clone(), self.setup.launch.shims.clone());
         let saved = over.run_until_cancelled(Box::pin(saved));
-        let (activity, unsaved) = (endpoint.activity.clone(), actor.checkpoint.unsaved.subscribe());
+        let (activity, unsaved) = (endpoint.activity.clone(), actor.files.status.unsaved.subscribe());
         let reported = activity.report(&facilities.uplink, actor.id, actor.orders.clone(), unsaved);
         let reported = over.run_until_cancelled(Box::pin(reported));
         let watched = async {
@@ -191,7 +194,7 @@ impl Lifecycle<'_> {
         let mut unwell = pin!(self.unwell(signs.clone(), healthy, endpoint));
         let mut fenced = pin!(self.fenced());
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
-        let mut unsaved = self.actor.checkpoint.unsaved.subscribe();
+        let mut unsaved = self.actor.files.status.unsaved.subscribe();
         let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
         loop {
             let latest = orders.borrow_and_update().clone();
@@ -412,8 +415,11 @@ impl Lifecycle<'_> {
         let healthy = self.setup.record.healthy;
         words.extend((!healthy).then(|| readiness::waiting_for(&self.order.spec)));
         words.extend(self.origin.words().map(str::to_owned));
-        words.extend(self.setup.words(self.actor.checkpoint.unsaved.borrow().is_none()));
-        words.extend(self.actor.checkpoint.words());
+        words.extend(
+            self.setup
+                .words(self.actor.files.status.unsaved.borrow().is_none()),
+        );
+        words.extend(self.actor.files.status.words());
         self.report(
             if healthy {
                 AgentState::Running

@@ -28,7 +28,7 @@ use super::{
     record::Record,
 };
 use crate::{
-    checkpoints::checkpoint::CheckpointFile,
+    files::checkpoint::CheckpointFile,
     http::{
         self, Body, Code, Hosts, IntoResponse, Json, Limits, Listener, Problem, Request, Response, Serve,
         StatusCode, Transport, UnixSocket, header,

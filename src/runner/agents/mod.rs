@@ -1,6 +1,7 @@
 //! Runs the agents that are placed in this container: prepares, starts, health-checks and stops them, and serves their local API.
 
 pub(super) mod activity;
+pub(super) mod assignment;
 pub(super) mod context;
 pub(super) mod dirs;
 mod draining;

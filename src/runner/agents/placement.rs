@@ -18,16 +18,15 @@
 //!
 //! After three crashes in five minutes the task gives up, and the managers reschedule the replica elsewhere.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
 use tokio::{
-    sync::watch,
     task::JoinHandle,
     time::{Instant, sleep},
 };
 
 use super::{
-    context::AgentContext,
+    assignment::Assignment,
     inputs::Inputs,
     lifecycle::{Origin, ProcessEnd},
     record::PreviousProcess,
@@ -37,12 +36,9 @@ use crate::{
     backoff::Backoff,
     blocking,
     bundles::cache::Hold,
-    checkpoints::checkpoint::{self, CheckpointFile},
+    files::{ReplicaFiles, remote},
     jobs::{LAST_OUTPUT, Outcome},
-    model::{
-        AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, PlacementId, ReplicaId,
-        Revision, session::PlacementReport,
-    },
+    model::{AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, Revision},
     process::{program::AgentIdentity, shim_link::ShimExit},
 };
 
@@ -109,13 +105,18 @@ impl DesiredPlacement {
 
 /// The task of one placement.
 pub(crate) struct Actor {
-    pub id: PlacementId,
-    pub replica: ReplicaId,
-    pub orders: watch::Receiver<DesiredPlacement>,
-    pub context: AgentContext,
-    pub checkpoint: Arc<CheckpointFile>,
+    pub assignment: Arc<Assignment>,
+    pub files: ReplicaFiles,
     /// Keeps the bundles of a process that is reattached, or that waits for a restart.
     pub _bundles: Vec<Hold>,
+}
+
+impl Deref for Actor {
+    type Target = Assignment;
+
+    fn deref(&self) -> &Assignment {
+        &self.assignment
+    }
 }
 
 impl Actor {
@@ -200,10 +201,12 @@ impl Actor {
             .get(&self.id)
             .is_some_and(|known| known.epoch == order.epoch && known.state.is_terminal());
         if !ended {
-            let Some(saved) = Box::pin(self.carry_over(order)).await else {
+            let Some(saved) = Box::pin(self.files.carrier.carry_over(order)).await else {
                 return;
             };
             let words = self
+                .files
+                .schedule
                 .save_before_leaving(&saved, "stopped as requested".into(), 0)
                 .await;
             self.context.facilities.export.flushed(LAST_OUTPUT).await;
@@ -256,7 +259,11 @@ impl Actor {
             crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
             crashes.extend((code != 0).then(Instant::now));
             if crashes.len() >= CRASHES {
-                let words = self.save_before_leaving(order, words, restarts).await;
+                let words = self
+                    .files
+                    .schedule
+                    .save_before_leaving(order, words, restarts)
+                    .await;
                 return self.report(order, AgentState::CrashLoop, words, restarts);
             }
             let pause = backoff.pause();
@@ -303,8 +310,8 @@ impl Actor {
         self.context.facilities.tails.expedite(self.id);
         self.context.facilities.clone().take_back(self.id).await;
         // This moves the directory of a process that an older runner started. A failure shows at the next start.
-        let _ = self.claim_directory(order).await;
-        self.save_after_exit(order).await;
+        let _ = self.files.directory.claim(order).await;
+        self.files.schedule.save_after_exit(order).await;
     }
 
     /// Waits for the bundles, and then as [`Self::ready`] does.
@@ -359,23 +366,13 @@ impl Actor {
 
     /// Waits until the latest checkpoint is here, however long that takes: without it the replica would begin from nothing.
     pub(super) async fn checkpoint_provided(&self, restarts: u32) {
-        let mut pauses = checkpoint::PAUSES;
-        while let Err(why) = self.checkpoint.provide_for_start().await {
+        let mut pauses = remote::PAUSES;
+        while let Err(why) = self.files.checkpoint.provide_for_start().await {
             let order = self.orders.borrow().clone();
             let words = format!("waiting for its checkpoint: {why}");
             self.report(&order, AgentState::Starting, words, restarts);
             sleep(pauses.next_max_delay()).await;
         }
-    }
-
-    /// Waits for an order under which a process of this one must not run. That nobody can give orders any more is one.
-    pub(crate) async fn dismissed(&self, order: &DesiredPlacement) {
-        // An error says that the sender is gone.
-        let _ = self
-            .orders
-            .clone()
-            .wait_for(|latest| !latest.continues(order))
-            .await;
     }
 
     /// The latest order about the process of this one: its policies may have changed while it ran.
@@ -394,36 +391,6 @@ impl Actor {
             placement: self.id,
             replica: self.replica,
             epoch: order.epoch,
-        }
-    }
-
-    pub(crate) fn report(&self, order: &DesiredPlacement, state: AgentState, reason: String, restarts: u32) {
-        let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
-        tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, %reason, "reporting a replica's state");
-        self.context
-            .reports
-            .put(self.observed(order, state, reason, restarts));
-    }
-
-    pub(crate) fn observed(
-        &self,
-        order: &DesiredPlacement,
-        state: AgentState,
-        reason: String,
-        restarts: u32,
-    ) -> PlacementReport {
-        PlacementReport {
-            placement: self.id,
-            replica: self.replica,
-            epoch: order.epoch,
-            // A cluster that was recovered may know only an earlier one.
-            generation: order.generation.min(self.orders.borrow().generation),
-            state,
-            exit_code: None,
-            reason,
-            restarts,
-            // Counted where it is put.
-            number: 0,
         }
     }
 }

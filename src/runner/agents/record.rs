@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::dirs::Dirs;
 use crate::{
     blocking,
-    checkpoints::directory,
+    files::directory,
     model::{ContainerId, PlacementId, ReplicaId, Revision},
     process::{handle::Process, stray::Mark},
 };

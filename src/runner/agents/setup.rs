@@ -9,10 +9,13 @@ use super::{
     placement::DesiredPlacement, record::Record,
 };
 use crate::{
-    checkpoints::checkpoint,
+    files::{
+        kept::{self, local_checkpoint},
+        layout,
+        store::CHECKPOINT_FILE,
+    },
     http::Listener,
     isolation::{account::Account, gpus},
-    kept::{self, layout, local_checkpoint},
     liveness::boot_instant::BootInstant,
     model::{AgentSpec, FILES_NOTE, OutputPolicy},
     process::{
@@ -127,7 +130,7 @@ impl Setup {
         let (home, kept_dir) = (facilities.dirs.home(id), facilities.state.files(who.replica));
         let saved = match spec.keeps_files() && !spec.has_state_dir() {
             true => kept_dir.join(local_checkpoint::FILE),
-            false => home.join(checkpoint::FILE),
+            false => home.join(CHECKPOINT_FILE),
         };
         env.push(("QUORATE_CHECKPOINT".into(), saved.into()));
         let state_dir = facilities.state.path(&home, who.replica);

@@ -12,6 +12,7 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    assignment::Assignment,
     context::AgentContext,
     placement::{Actor, DesiredPlacement, TargetState},
     record::{PreviousProcess, Record},
@@ -19,8 +20,8 @@ use super::{
 use crate::{
     blocking,
     bundles::provide::prefetch,
-    checkpoints::{checkpoint::CheckpointFile, unused},
     connection::list::{ListUpdate, Listed},
+    files::{ReplicaFiles, directory::unused},
     model::{BundleId, ContainerId, FilesPolicy, Handover, PlacementId, PlacementRole, ReplicaId, Revision},
     process::handle::Process,
     task::spawn_boxed,
@@ -213,18 +214,16 @@ impl Supervisor {
         let before = self
             .ending
             .extract_if(.., |ending| ending.replica == Some(replica));
-        let actor = Actor {
+        let assignment = Arc::new(Assignment {
             id,
             replica,
-            checkpoint: Arc::new(CheckpointFile::new(
-                id,
-                replica,
-                self.context.facilities.clone(),
-                receiver.clone(),
-            )),
             orders: receiver,
-            _bundles: bundles,
             context: self.context.clone(),
+        });
+        let actor = Actor {
+            files: ReplicaFiles::new(&assignment),
+            assignment,
+            _bundles: bundles,
         };
         let task = spawn_boxed(actor.run(
             before.map(|ending| ending.task).collect(),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::kept_files::KeptFiles;
-use crate::{agents::removal, checkpoints::ownership::give, isolation::account::Account, machine::boot_id};
+use crate::{agents::removal, files::disk::ownership::give, isolation::account::Account, machine::boot_id};
 
 /// Larger files, such as models, are shared with the bundle and stay read-only. So are the files in [`PACKAGES`].
 const LARGEST_COPIED: u64 = 32 << 20;

@@ -11,7 +11,7 @@ use tokio::{
 use crate::{
     archive::extend_digest,
     blocking,
-    checkpoints::transfer::{MOVED, hear},
+    files::remote::transfer::{MOVED, hear},
     model::{BundleId, CallResponse, RunnerCall, digest::Digest},
     streams::uplink::Uplink,
 };

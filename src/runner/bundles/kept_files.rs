@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{checkpoints::flush::sync_dir, isolation::account::Account};
+use crate::{files::disk::flush::sync_dir, isolation::account::Account};
 
 /// The name of a file that is being copied. No kept file has it, because a path cannot start with `/`.
 const PARTIAL: &str = "%partial";

@@ -16,9 +16,11 @@ use crate::{
         placement::{Actor, DesiredPlacement},
     },
     blocking,
-    checkpoints::{checkpoint::PAUSES, transfer::hear},
+    files::{
+        kept,
+        remote::{PAUSES, transfer::hear},
+    },
     isolation::account::Account,
-    kept,
     model::{
         AgentSpec, AgentState, BundleId, CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, Revision,
         RunnerCall, text::sanitize,

@@ -33,7 +33,7 @@ pub(crate) struct InspectionSettings {
     pub root: PathBuf,
     /// The runner's data directory.
     pub dir: PathBuf,
-    pub state: Arc<crate::checkpoints::store::StateStore>,
+    pub state: Arc<crate::files::store::StateStore>,
     pub spawner: Spawner,
     pub separation: Isolator,
     pub boot: u64,

@@ -25,8 +25,8 @@ use super::{
     agents::{
         activity::ActivityMeter, context::RunnerServices, health::AgentReports, placement::DesiredPlacement,
     },
+    files::sync::Gate,
     liveness::lease::Lease,
-    sync::Gate,
 };
 use crate::{
     backoff::Backoff,

@@ -11,12 +11,12 @@ use super::{connections::Phase, engine, exec, usage};
 use crate::{
     agents::context::RunnerServices,
     blocking,
+    files::sync::output_of,
     model::{
         ContainerId, MAX_STREAM_FRAME_BYTES, OutputBatch, OutputPull, OutputQuery, PROXIED_IN, StreamHeader,
         StreamResponse, StreamService,
     },
     process::output::LogReader,
-    sync::output_of,
     wire::{self, WireError, streams::Stream},
 };
 

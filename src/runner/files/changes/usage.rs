@@ -15,7 +15,7 @@ use crate::process::{exec, stray::visit_descendants};
 
 /// How the processes of an agent use its state directory.
 #[derive(Debug, Default)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// The files that may change at any time, without an event or a new timestamp.
     pub silent: BTreeSet<u64>,
     /// The files that could be mapped for a moment. The first write through a new mapping changes their timestamps.
@@ -29,7 +29,7 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Inspects the descendants of the shims again. `roots` are the canonical paths of the saved directories. Blocks.
-    pub(super) fn renew(&self, roots: &[&Path], shims: Vec<i32>) -> Self {
+    pub(crate) fn renew(&self, roots: &[&Path], shims: Vec<i32>) -> Self {
         let mut usage = Self::default();
         let (mut processes, mut seen) = (shims.clone(), BTreeSet::new());
         // The processes are usually those of the last inspection, and then one walk is enough.
@@ -66,7 +66,7 @@ impl Usage {
     }
 
     /// Whether none of the processes has run since. They have then neither written nor mapped anything.
-    pub(super) fn is_current(&self, shims: &[i32]) -> bool {
+    pub(crate) fn is_current(&self, shims: &[i32]) -> bool {
         self.shims == shims
             && self
                 .clocks

@@ -22,7 +22,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use tokio::sync::Notify;
 
-use super::scan::Check;
+use super::Check;
 
 /// With more changed names than this, a directory is scanned instead.
 const MAX_NAMES: usize = 50_000;
@@ -35,7 +35,7 @@ const EVENT_BYTES: u64 = 16;
 
 /// A runner's inotify instance, which is created with the first watch.
 #[derive(Default)]
-pub(super) struct Watcher(Mutex<Shared>);
+pub(crate) struct Watcher(Mutex<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -72,7 +72,7 @@ impl Watcher {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn subscribe(self: &Arc<Self>) -> Subscription {
+    pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription {
         let mut shared = self.lock();
         shared.last_id += 1;
         let id = shared.last_id;
@@ -164,7 +164,7 @@ impl Shared {
 }
 
 /// The watches of one state directory.
-pub(super) struct Subscription {
+pub(crate) struct Subscription {
     watcher: Arc<Watcher>,
     id: u64,
     /// Where each watched directory was last found.
@@ -175,7 +175,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Watches an open directory. Call it before listing the directory, so that each entry is in the list or in an event.
-    pub(super) fn watch(&mut self, dir: &File, path: &Arc<Path>) {
+    pub(crate) fn watch(&mut self, dir: &File, path: &Arc<Path>) {
         let added = self.watcher.add(dir, self.id).ok();
         if added.is_none() || self.descriptors.get(path) != added.as_ref() {
             self.unwatch(path);
@@ -192,14 +192,14 @@ impl Subscription {
     }
 
     /// Watches the state directory itself, whose parent has no watch. Returns whether it has been replaced by another one.
-    pub(super) fn watch_root(&mut self, root: &File) -> bool {
+    pub(crate) fn watch_root(&mut self, root: &File) -> bool {
         let path = Arc::from(Path::new(""));
         let before = self.descriptors.get(&path).copied();
         self.watch(root, &path);
         self.descriptors.get(&path).copied() != before
     }
 
-    pub(super) fn unwatch(&mut self, path: &Path) {
+    pub(crate) fn unwatch(&mut self, path: &Path) {
         self.unwatched.remove(path);
         if let Some(descriptor) = self.descriptors.remove(path) {
             self.paths.remove(&descriptor);
@@ -208,22 +208,22 @@ impl Subscription {
     }
 
     /// Whether every directory has a watch.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.unwatched.is_empty()
     }
 
     /// The times of the first and the last event that have not been taken.
-    pub(super) fn pending(&self) -> Option<(Instant, Instant)> {
+    pub(crate) fn pending(&self) -> Option<(Instant, Instant)> {
         self.watcher.lock().events.get(&self.id)?.times
     }
 
     /// Notified as soon as there is an event that has not been taken. It is valid until the next [`Self::take`].
-    pub(super) fn written(&self) -> Option<Arc<Notify>> {
+    pub(crate) fn written(&self) -> Option<Arc<Notify>> {
         Some(self.watcher.lock().events.get(&self.id)?.written.clone())
     }
 
     /// Returns the paths that were changed by all system calls that have returned, and the time of the first change.
-    pub(super) fn take(&mut self) -> (Vec<(Arc<Path>, Check)>, Option<Instant>) {
+    pub(crate) fn take(&mut self) -> (Vec<(Arc<Path>, Check)>, Option<Instant>) {
         let events = {
             let mut shared = self.watcher.lock();
             shared.drain();

@@ -3,12 +3,14 @@
 //! The file is the latest checkpoint that the managers have acknowledged, and is absent while the replica has none. Its hash is
 //! verified before each start, so it need not be synced or trusted. Incremental saves do not replace it.
 
+mod spool;
+
 use std::{
     fs::{self, Permissions},
     io,
     os::unix::fs::{DirBuilderExt, PermissionsExt, lchown},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,56 +19,44 @@ use futures::Stream;
 use tokio::{
     fs::File,
     sync::{Mutex as Turn, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
-use super::{download, spool::spool, transfer};
+use self::spool::spool;
 use crate::{
-    agents::{context::RunnerServices, placement::DesiredPlacement},
-    backoff::Backoff,
+    agents::{assignment::Assignment, context::RunnerServices, placement::DesiredPlacement},
     blocking,
+    files::{
+        kept::local_checkpoint,
+        remote::{PAUSES, save::Replaced, transfer},
+        restore::download,
+        send::saver::Saver,
+        status::SaveStatus,
+        store::CHECKPOINT_FILE,
+    },
     http::{Code, Problem},
     isolation::account::Account,
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, Precondition, ReplicaId, Revision, RunnerCall, digest,
     },
-    saves::{remote::Replaced, saver::Saver},
-    sync::Barrier,
 };
 
-/// The file, in the placement's directory.
-pub(crate) const FILE: &str = "checkpoint";
 /// What the agent has sent, until it is acknowledged.
 const SENT: &str = "checkpoint.sent";
 /// What has come of one that is fetched.
 const FETCHED: &str = "checkpoint.fetched";
 
 /// For how long a checkpoint is sent again. An election and another session fit in well.
-pub(crate) const SAVED_WITHIN: Duration = Duration::from_secs(30);
+const SAVED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The pauses between attempts.
-pub(crate) const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-
-pub(crate) fn unexpected_version(current: Option<Revision>) -> Problem {
+fn unexpected_version(current: Option<Revision>) -> Problem {
     let detail = "the latest checkpoint is not the expected one: fetch it with `GET /v1/checkpoint`";
     Problem::new(Code::PreconditionFailed, detail).with("current_version", current)
 }
 
-pub(crate) fn outcome_unknown(why: &str) -> Problem {
+fn outcome_unknown(why: &str) -> Problem {
     let detail = format!("the checkpoint may or may not have been saved: {why}");
     Problem::new(Code::OutcomeUnknown, detail)
-}
-
-#[derive(Debug, Default)]
-struct Known {
-    /// The epoch and the checkpoint of the last order that was looked at.
-    told: (Revision, Option<Checkpoint>),
-    latest: Option<Checkpoint>,
-    /// A save of formerly kept files without a checkpoint of the local API. To the program, it does not exist.
-    hidden: Option<Checkpoint>,
-    owner: Option<Account>,
-    /// Why saves of the state directory cost more than usual.
-    note: Option<&'static str>,
 }
 
 /// See the module.
@@ -75,131 +65,59 @@ pub(crate) struct CheckpointFile {
     replica: ReplicaId,
     facilities: Arc<RunnerServices>,
     orders: watch::Receiver<DesiredPlacement>,
-    known: Mutex<Known>,
+    status: Arc<SaveStatus>,
+    saver: Arc<Turn<Saver>>,
     /// One transfer at a time. It holds the blob of which a part was fetched.
-    pub turn: Turn<Option<Blob>>,
-    /// Why the last save of the state directory failed, as a clause of the replica's reason.
-    pub unsaved: watch::Sender<Option<String>>,
-    pub saver: Arc<Turn<Saver>>,
-    barrier: Mutex<Arc<Barrier>>,
+    turn: Turn<Option<Blob>>,
 }
 
 impl CheckpointFile {
-    pub(crate) fn new(
-        placement: PlacementId,
-        replica: ReplicaId,
-        facilities: Arc<RunnerServices>,
-        orders: watch::Receiver<DesiredPlacement>,
-    ) -> Self {
-        let unsaved = watch::Sender::default();
+    pub(crate) fn new(assignment: &Assignment, status: Arc<SaveStatus>, saver: Arc<Turn<Saver>>) -> Self {
         Self {
-            placement,
-            replica,
-            facilities,
-            orders,
-            known: Mutex::default(),
+            placement: assignment.id,
+            replica: assignment.replica,
+            facilities: assignment.context.facilities.clone(),
+            orders: assignment.orders.clone(),
+            status,
+            saver,
             turn: Turn::default(),
-            barrier: Mutex::new(Barrier::new(unsaved.clone())),
-            unsaved,
-            saver: Arc::default(),
         }
-    }
-
-    /// The barrier of the current process, or of the last one.
-    pub(crate) fn barrier(&self) -> Arc<Barrier> {
-        self.barrier
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    /// Replaces the barrier before the directory is prepared for another process.
-    pub(super) fn renew_barrier(&self) {
-        let mut barrier = self.barrier.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut *barrier, Barrier::new(self.unsaved.clone())).close();
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.facilities.dirs.home(self.placement).join(name)
     }
 
-    /// What is known, with the latest order taken in. Within an epoch an order may be older than this runner's own writes.
-    fn known(&self) -> MutexGuard<'_, Known> {
-        let told = {
-            let order = self.orders.borrow();
-            (order.epoch, order.checkpoint)
-        };
-        // Nothing panics while it is held.
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = |one: Option<Checkpoint>| one.map(|one| one.version);
-        if told != known.told && (told.0 != known.told.0 || version(told.1) > version(known.latest)) {
-            known.latest = told.1;
-        }
-        known.told = told;
-        known
-    }
-
-    /// The replica's latest checkpoint, as far as this runner knows.
-    pub(crate) fn latest(&self) -> Option<Checkpoint> {
-        self.known().latest
-    }
-
-    /// The latest checkpoint, as the program sees it.
-    fn visible(&self) -> Option<Checkpoint> {
-        let known = self.known();
-        known.latest.filter(|_| known.latest != known.hidden)
-    }
-
-    pub(crate) fn set_latest(&self, latest: Option<Checkpoint>) {
-        self.known().latest = latest;
-    }
-
-    pub(crate) fn owner(&self) -> Option<Account> {
-        self.known().owner
-    }
-
     /// The replica's kept files, if the local API's checkpoint is one of them.
-    pub(crate) fn kept_files(&self) -> Option<PathBuf> {
+    fn kept_files(&self) -> Option<PathBuf> {
         let spec = self.orders.borrow().spec.clone();
         (spec.keeps_files() && !spec.has_state_dir()).then(|| self.facilities.state.files(self.replica))
     }
 
-    /// The clauses about the state directory in the replica's reason. A failure must come last.
-    pub(crate) fn words(&self) -> impl Iterator<Item = String> + use<> {
-        let note = self.known().note.map(str::to_owned);
-        note.into_iter().chain(self.unsaved.borrow().clone())
-    }
-
-    pub(super) fn set_note(&self, note: Option<&'static str>) {
-        if std::mem::replace(&mut self.known().note, note) != note {
-            self.unsaved.send_modify(|_| {});
-        }
-    }
-
     /// Whether the latest checkpoint goes straight into the state directory, without the file.
     fn is_streamed(&self) -> bool {
-        self.latest().is_some_and(|latest| latest.incremental) && self.orders.borrow().spec.has_saves()
+        self.status.latest().is_some_and(|latest| latest.incremental) && self.orders.borrow().spec.has_saves()
     }
 
     /// As [`Self::provide`], if a process needs the file to start.
     pub(crate) async fn provide_for_start(&self) -> Result<(), String> {
         match self.is_streamed() {
-            true => self.clear(FILE).await,
+            true => self.clear(CHECKPOINT_FILE).await,
             false => self.provide().await.map(drop),
         }
     }
 
     /// Lets this user read the file, now and whenever it is replaced.
     pub(crate) async fn give_to(&self, owner: Option<Account>) -> io::Result<()> {
-        self.known().owner = owner;
-        match self.visible().is_some() && !self.is_streamed() {
-            true => self.put_in_place(FILE).await,
+        self.status.set_owner(owner);
+        match self.status.visible().is_some() && !self.is_streamed() {
+            true => self.put_in_place(CHECKPOINT_FILE).await,
             false => Ok(()),
         }
     }
 
-    pub(super) async fn put_in_place(&self, from: &str) -> io::Result<()> {
-        let (from, to, owner) = (self.path(from), self.path(FILE), self.known().owner);
+    pub(crate) async fn put_in_place(&self, from: &str) -> io::Result<()> {
+        let (from, to, owner) = (self.path(from), self.path(CHECKPOINT_FILE), self.status.owner());
         blocking(move || {
             fs::set_permissions(&from, Permissions::from_mode(0o400))?;
             lchown(&from, owner.map(|one| one.user), owner.map(|one| one.group))?;
@@ -215,31 +133,48 @@ impl CheckpointFile {
     pub(crate) async fn provide(&self) -> Result<Option<(Checkpoint, File)>, String> {
         let mut fetched = self.turn.lock().await;
         loop {
-            let Some(latest) = self.visible() else {
-                return self.clear(FILE).await.map(|()| None);
+            let Some(latest) = self.status.visible() else {
+                return self.clear(CHECKPOINT_FILE).await.map(|()| None);
             };
-            if !self.holds(FILE, latest.blob).await {
+            if !self.holds(CHECKPOINT_FILE, latest.blob).await {
                 match self.fetch(latest, &mut fetched).await {
                     // The one that was asked for is not kept any more.
                     Err(CallResponse::Latest(other)) if other != Some(latest) => {
-                        self.known().latest = other;
+                        self.status.set_latest(other);
                         continue;
                     }
                     Err(CallResponse::Failed(why) | CallResponse::Fenced(why)) => return Err(why),
                     Err(_) => return Err("unexpected response from the manager".into()),
-                    Ok(()) if self.visible().is_none() => continue,
+                    Ok(()) if self.status.visible().is_none() => continue,
                     // The fetch has verified the file.
                     Ok(()) => {}
                 }
             }
-            let file = File::open(self.path(FILE))
+            let file = File::open(self.path(CHECKPOINT_FILE))
                 .await
                 .map_err(|error| error.to_string())?;
             // The cutover may have come meanwhile, with a later one.
-            if self.latest() == Some(latest) || self.is_streamed() {
+            if self.status.latest() == Some(latest) || self.is_streamed() {
                 return Ok(Some((latest, file)));
             }
         }
+    }
+
+    /// The version, the content and the size of the checkpoint that the local API returns.
+    pub(crate) async fn read(&self) -> Result<Option<(Revision, File, u64)>, String> {
+        let Some(files) = self.kept_files() else {
+            let Some((latest, file)) = self.provide().await? else {
+                return Ok(None);
+            };
+            let size = file.metadata().await.map_err(|error| error.to_string())?.len();
+            return Ok(Some((latest.version, file, size)));
+        };
+        let _turn = self.turn.lock().await;
+        let sized =
+            |(version, file): (_, fs::File)| file.metadata().map(|found| (version, file.into(), found.len()));
+        blocking(move || local_checkpoint::open(&files)?.map(sized).transpose())
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn holds(&self, name: &str, blob: Blob) -> bool {
@@ -280,7 +215,7 @@ impl CheckpointFile {
                     .map_or_else(failed, |Replaced(latest)| CallResponse::Latest(latest))
             })?;
             if !exists {
-                self.known().hidden = Some(checkpoint);
+                self.status.hide(checkpoint);
                 return Ok(());
             }
             return self.put_in_place(FETCHED).await.map_err(failed);
@@ -333,9 +268,9 @@ impl CheckpointFile {
         let (began, mut pauses, path) = (Instant::now(), PAUSES, self.path(SENT));
         let mut in_doubt = false;
         let saved = loop {
-            let latest = self.known().latest;
+            let latest = self.status.latest();
             let after = latest.map(|latest| latest.version);
-            let current = after.filter(|_| latest != self.known().hidden);
+            let current = after.filter(|_| latest != self.status.hidden());
             if !condition.holds(current) {
                 if let Some(own) = latest.filter(|one| (one.blob, one.epoch) == (blob, epoch)) {
                     break own;
@@ -355,7 +290,7 @@ impl CheckpointFile {
             in_doubt |= may_be_saved;
             let why = match answer {
                 CallResponse::Saved(saved) => {
-                    self.known().latest = Some(saved);
+                    self.status.set_latest(Some(saved));
                     break saved;
                 }
                 CallResponse::Fenced(why) | CallResponse::Quota(why) if in_doubt => {
@@ -365,7 +300,7 @@ impl CheckpointFile {
                 CallResponse::Quota(why) => return Err(Problem::new(Code::QuotaExceeded, why)),
                 // An earlier write has taken effect, of which no answer came.
                 CallResponse::Latest(latest) => {
-                    self.known().latest = latest;
+                    self.status.set_latest(latest);
                     "the latest checkpoint has changed".into()
                 }
                 CallResponse::Failed(why) => why,
@@ -379,5 +314,51 @@ impl CheckpointFile {
         // If this fails, the next start fetches it.
         let _ = self.put_in_place(SENT).await;
         Ok(saved)
+    }
+
+    /// Stores the file `sent` as the checkpoint, and returns its version once a save has it. The caller holds the turn.
+    async fn save_as_file(
+        &self,
+        files: PathBuf,
+        sent: PathBuf,
+        blob: Blob,
+        condition: Precondition,
+    ) -> Result<Revision, Problem> {
+        let saved = async {
+            // No cut may fall between the two files.
+            let saver = self.saver.clone().lock_owned().await;
+            let floor = self.status.latest().map(|latest| latest.version);
+            let owner = self.status.owner();
+            let (version, written) = blocking(move || {
+                let (_saver, failed) = (saver, |error: io::Error| outcome_unknown(&error.to_string()));
+                let (current, file) = local_checkpoint::open(&files).map_err(failed)?.unzip();
+                let version = match current {
+                    _ if condition.holds(current) => {
+                        let version = current.max(floor).unwrap_or(0).saturating_add(1);
+                        local_checkpoint::store(&files, &sent, version, owner)
+                            .map(|()| version)
+                            .map_err(failed)?
+                    }
+                    // The response to the same request may have been lost.
+                    Some(own)
+                        if file.is_some_and(|file| digest::of(file).is_ok_and(|found| found == blob)) =>
+                    {
+                        own
+                    }
+                    _ => return Err(unexpected_version(current)),
+                };
+                Ok((version, Instant::now()))
+            })
+            .await?;
+            let saved = self.status.barrier().wait(written).await;
+            saved.map(|()| version).map_err(|why| outcome_unknown(&why))
+        };
+        timeout(SAVED_WITHIN, saved).await.unwrap_or_else(|_| {
+            let why = self.status.unsaved.borrow().clone();
+            Err(outcome_unknown(
+                why.as_deref()
+                    .unwrap_or("its files were not saved in time; send it again"),
+            ))
+        })
     }
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::{fs::File, io::AsyncWriteExt, time::timeout};
 
-use super::store::ignore_absent;
 use crate::{
+    files::disk::ignore_absent,
     http::{Code, Problem},
     model::{Blob, MAX_BLOB_BYTES, digest::Digest},
 };

@@ -20,7 +20,7 @@ use crate::{
 const MEMORY_BYTES: usize = 4 << 20;
 
 /// A tree, and how it differs from the latest save.
-pub(super) struct Draft {
+pub(crate) struct Draft {
     tree: Tree,
     /// The saved state of each entry that differs.
     saved_entries: BTreeMap<Arc<Path>, Option<Entry>>,
@@ -32,7 +32,7 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Begins with the tree of the latest save. New blocks go to a file without a name in `scratch`.
-    pub(super) fn new(tree: Tree, scratch: &Path) -> Self {
+    pub(crate) fn new(tree: Tree, scratch: &Path) -> Self {
         let mut saved_blocks = HashMap::new();
         for id in tree.entries().flat_map(|(_, entry)| entry.blocks()) {
             *saved_blocks.entry(*id).or_default() += 1;
@@ -47,16 +47,16 @@ impl Draft {
         }
     }
 
-    pub(super) fn tree(&self) -> &Tree {
+    pub(crate) fn tree(&self) -> &Tree {
         &self.tree
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !self.saved_entries.is_empty()
     }
 
     /// Returns a block's id, and copies the block unless it is known. `previous` is the draft's block at the same position.
-    pub(super) fn add_block(&mut self, block: &[u8], previous: Option<&BlockId>) -> io::Result<BlockId> {
+    pub(crate) fn add_block(&mut self, block: &[u8], previous: Option<&BlockId>) -> io::Result<BlockId> {
         let id = block_id(block);
         if Some(&id) != previous && id != HOLE && !self.saved_blocks.contains_key(&id) {
             self.spool.add(id, block, &self.spool_path)?;
@@ -65,7 +65,7 @@ impl Draft {
     }
 
     /// Sets or removes an entry. Returns whether that changed it.
-    pub(super) fn set(&mut self, path: &Arc<Path>, entry: Option<Entry>) -> bool {
+    pub(crate) fn set(&mut self, path: &Arc<Path>, entry: Option<Entry>) -> bool {
         if self.tree.get(path) == entry.as_ref() {
             return false;
         }
@@ -77,7 +77,7 @@ impl Draft {
     }
 
     /// Takes the changes. [`Self::commit`] or [`Self::discard`] must follow before the draft is changed again.
-    pub(super) fn take_delta(&mut self) -> io::Result<Delta> {
+    pub(crate) fn take_delta(&mut self) -> io::Result<Delta> {
         let (spool, mut layout, mut added) = (mem::take(&mut self.spool), Layout::default(), HashSet::new());
         // The spool may also have blocks that a later read of their file has replaced.
         for id in self
@@ -103,7 +103,7 @@ impl Draft {
     }
 
     /// Records that the tree is now the latest save.
-    pub(super) fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         for (path, saved) in mem::take(&mut self.saved_entries) {
             let [old, new] =
                 [saved.as_ref(), self.tree.get(&path)].map(|entry| entry.map_or(&[][..], Entry::blocks));
@@ -122,7 +122,7 @@ impl Draft {
     }
 
     /// Goes back to the latest save, and frees the copied blocks. Returns the paths that had changed.
-    pub(super) fn discard(&mut self) -> Vec<Arc<Path>> {
+    pub(crate) fn discard(&mut self) -> Vec<Arc<Path>> {
         self.spool = Spool::default();
         let restore = |(path, saved): (Arc<Path>, _)| {
             self.tree.set(path.clone(), saved);
@@ -136,18 +136,18 @@ impl Draft {
 }
 
 /// The segments that lead from one save to the next.
-pub(super) struct Delta {
+pub(crate) struct Delta {
     segments: Vec<Template>,
     spool: Spool,
 }
 
 impl Delta {
-    pub(super) fn sizes(&self) -> Vec<usize> {
+    pub(crate) fn sizes(&self) -> Vec<usize> {
         self.segments.iter().map(Template::size).collect()
     }
 
     /// The bytes of one segment. Blocks.
-    pub(super) fn segment(&self, at: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn segment(&self, at: usize) -> io::Result<Vec<u8>> {
         self.segments[at].fill(|id, block| self.spool.read(id, block))
     }
 }

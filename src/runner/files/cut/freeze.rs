@@ -66,7 +66,7 @@ impl Frozen {
     }
 
     /// Continues the descendants of a shim, which a runner that was killed during a copy may have left stopped. Blocks.
-    pub(super) fn thaw(shim: i32) {
+    pub(crate) fn thaw(shim: i32) {
         let mut frozen = Self(Vec::new());
         visit_descendants(Path::new("/proc"), shim, |pid| {
             frozen.0.extend(has_stopped(pid).then_some(pid));

@@ -8,9 +8,9 @@ use std::{
 
 use rustix::fs::FileType;
 
-use super::scan::{MAX_DEPTH, Scanner, files};
+use super::scan::{MAX_DEPTH, Scanner};
 use crate::{
-    kept::scope::Scope,
+    files::{disk::nofollow, kept::scope::Scope},
     model::{
         save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES},
         text::byte_size,
@@ -23,7 +23,7 @@ const NAMED: usize = 3;
 
 /// The size of a directory. Entries that cannot be read are left out.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     totals: Totals,
     /// Whether it has more than a state directory.
     has_places: bool,
@@ -33,12 +33,12 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn of(scanner: &Scanner) -> Self {
+    pub(crate) fn of(scanner: &Scanner) -> Self {
         let mut survey = Self {
             has_places: scanner.scope.places().next().is_some(),
             ..Self::default()
         };
-        if let Ok(root) = files::open_root(&scanner.root) {
+        if let Ok(root) = nofollow::open_root(&scanner.root) {
             survey.add(&scanner.scope, &root, Path::new(""));
         }
         survey
@@ -52,7 +52,7 @@ impl Survey {
         for name in names {
             let path = path.join(name);
             let name = scope.locate(&path);
-            let Ok(Some((kind, stat))) = files::stat(dir, &name) else {
+            let Ok(Some((kind, stat))) = nofollow::stat(dir, &name) else {
                 continue;
             };
             let is_dir = kind == FileType::Directory;
@@ -75,7 +75,7 @@ impl Survey {
                     if path.components().count() <= MAX_DEPTH
                         && self.totals.entries <= 2 * MAX_SAVE_ENTRIES =>
                 {
-                    if let Ok(Some((dir, _))) = files::open(dir, &name, kind)
+                    if let Ok(Some((dir, _))) = nofollow::open(dir, &name, kind)
                         && !scope.is_cache(&dir, &path)
                     {
                         self.add(scope, &dir, &path);
@@ -87,7 +87,7 @@ impl Survey {
     }
 
     /// The limit that the directory exceeds, and the way out.
-    pub(super) fn excess(&self) -> Option<String> {
+    pub(crate) fn excess(&self) -> Option<String> {
         let problem = if self.totals.bytes > MAX_SAVE_BYTES {
             format!("the files exceed the limit of 10 GiB; {}", self.largest_files())
         } else {
@@ -104,7 +104,7 @@ impl Survey {
             .then(|| format!("{problem}; delete some with `quorate agent exec`, or {otherwise}"))
     }
 
-    pub(super) fn largest_files(&self) -> String {
+    pub(crate) fn largest_files(&self) -> String {
         let files = self
             .largest
             .iter()

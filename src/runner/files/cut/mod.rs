@@ -8,22 +8,28 @@
 //!
 //! Everything here blocks.
 
+pub(crate) mod draft;
+pub(crate) mod freeze;
+pub(crate) mod limits;
+mod scan;
+
 use std::{
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use super::{
+use self::{
     draft::Draft,
+    freeze::Frozen,
     limits::Survey,
-    scan::{Check, ScanError, Scanner},
-    usage::Usage,
-    watch::Watcher,
+    scan::{ScanError, Scanner},
 };
 use crate::{
-    checkpoints::freeze::Frozen,
-    kept::scope::Scope,
+    files::{
+        changes::{Check, usage::Usage, watch::Watcher},
+        kept::scope::Scope,
+    },
     process::shims::Shims,
     save_format::{Entry, Tree},
 };
@@ -54,7 +60,7 @@ const AUDIT_STEP_FILES: usize = 1000;
 
 /// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cut {
+pub(crate) enum Cut {
     /// The draft is the directory as it was at this time.
     Taken(Instant),
     /// The directory equals the latest save.
@@ -65,7 +71,7 @@ pub(super) enum Cut {
 
 /// How a cut affects the output of an agent with `sync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Urgency {
+pub(crate) enum Urgency {
     /// The agent has no `sync`, so the cut only reduces its lag.
     Routine,
     /// Output may pass because of it, so [`Cut::Unchanged`] must be true of one moment, like any other cut.
@@ -75,7 +81,7 @@ pub(super) enum Urgency {
 }
 
 /// Follows the changes of one state directory.
-pub(super) struct Tracker {
+pub(crate) struct Tracker {
     pub scanner: Scanner,
     pub urgency: Urgency,
     /// The time of the oldest write that has been noticed, but not saved.
@@ -96,7 +102,7 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// `saved` is the tree of the latest save. Unless the directory was just restored from it, the first cut reads all files.
-    pub(super) fn new(
+    pub(crate) fn new(
         watcher: &Arc<Watcher>,
         root: &Path,
         scope: Scope,
@@ -137,7 +143,7 @@ impl Tracker {
     }
 
     /// Whether a cut may find anything. This does not block, and reads no file.
-    pub(super) fn is_due(&mut self, shims: &Shims) -> bool {
+    pub(crate) fn is_due(&mut self, shims: &Shims) -> bool {
         let (now, events) = (Instant::now(), self.scanner.watch.pending());
         let has_run = !self.usage.is_current(&shims.all());
         if !has_run {
@@ -157,13 +163,13 @@ impl Tracker {
     }
 
     /// The time of the oldest write that is in no save, as far as it is known.
-    pub(super) fn unsaved_since(&self) -> Option<Instant> {
+    pub(crate) fn unsaved_since(&self) -> Option<Instant> {
         self.unsaved_since
             .or_else(|| Some(self.scanner.watch.pending()?.0))
     }
 
     /// Why saves cost more than usual, for the replica's reason.
-    pub(super) fn note(&self) -> Option<&'static str> {
+    pub(crate) fn note(&self) -> Option<&'static str> {
         if self.usage.is_unknown {
             Some("each save reads all files, because the runner may not inspect one of its processes")
         } else if !self.scanner.watch.is_complete() {
@@ -176,7 +182,7 @@ impl Tracker {
     }
 
     /// Records that the last cut is now the latest save.
-    pub(super) fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.scanner.draft.commit();
         (self.unsaved_since, self.scanner.missed) = (None, 0);
     }
@@ -185,7 +191,7 @@ impl Tracker {
     ///
     /// # Errors
     /// Why the directory cannot be saved, for the replica's reason.
-    pub(super) fn cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, String> {
+    pub(crate) fn cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, String> {
         let excess = |scanner: &Scanner| Survey::of(scanner).excess();
         // Each retry would otherwise read and copy gigabytes.
         if self.was_too_large
@@ -287,7 +293,7 @@ impl Tracker {
 
     /// Behaves as for a large directory that was just swept.
     #[cfg(test)]
-    pub(super) fn disable_sweeps(&mut self) {
+    pub(crate) fn disable_sweeps(&mut self) {
         (self.small_tree, self.next_sweep) = (0, Instant::now() + AUDIT_EVERY);
     }
 

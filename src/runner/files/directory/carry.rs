@@ -7,43 +7,49 @@ use std::{
     sync::Arc,
 };
 
-use tokio::time::timeout;
+use tokio::{sync::Mutex, time::timeout};
 
-use super::{
-    CODE, FILES, HOME, SAVED_FILES,
-    dir::Dir,
-    index::{Index, database_files, name_of},
-    layout::{COMPLETE, open_files},
-    listed::unlink_kept_files,
-    local_checkpoint,
-};
 use crate::{
-    agents::{
-        context::RunnerServices,
-        placement::{Actor, DesiredPlacement},
-    },
+    agents::{assignment::Assignment, context::RunnerServices, placement::DesiredPlacement},
     blocking,
     bundles::copy,
-    checkpoints::{
-        checkpoint,
-        marker::Marker,
-        store::{DIR, ignore_absent},
+    files::{
+        checkpoint::CheckpointFile,
+        disk::{DIR, dir::Dir, ignore_absent, nofollow},
+        kept::{
+            CODE, COMPLETE, FILES, HOME, SAVED_FILES,
+            index::{Index, database_files, name_of},
+            listed::unlink_kept_files,
+            local_checkpoint,
+        },
+        layout::open_files,
+        remote::PAUSES,
+        send::saver::Saver,
+        status::SaveStatus,
+        store::{CHECKPOINT_FILE, marker::Marker},
     },
     isolation::level::WORK,
     model::{AgentSpec, AgentState, Checkpoint, ReplicaId},
-    saves::{saver::Saver, scan::files},
 };
 
-impl Actor {
+/// Carries the files of one placement over to its successor.
+pub(crate) struct Carrier {
+    pub assignment: Arc<Assignment>,
+    pub status: Arc<SaveStatus>,
+    pub saver: Arc<Mutex<Saver>>,
+    pub checkpoint: Arc<CheckpointFile>,
+}
+
+impl Carrier {
     /// Moves the files of a placement whose last process has exited. Returns the order with which to save them.
     ///
     /// The placement's directory is deleted when it ends, so this retries until it succeeds or the order changes.
     pub(crate) async fn carry_over(&self, order: &DesiredPlacement) -> Option<DesiredPlacement> {
-        let mut pauses = checkpoint::PAUSES;
+        let mut pauses = PAUSES;
         loop {
             match self.try_carry_over(order).await {
                 Ok(next) => return Some(next),
-                Err(error) => self.report(
+                Err(error) => self.assignment.report(
                     order,
                     AgentState::Stopping,
                     format!(
@@ -52,14 +58,14 @@ impl Actor {
                     0,
                 ),
             }
-            timeout(pauses.next_max_delay(), self.dismissed(order))
+            timeout(pauses.next_max_delay(), self.assignment.dismissed(order))
                 .await
                 .err()?;
         }
     }
 
     async fn try_carry_over(&self, order: &DesiredPlacement) -> io::Result<DesiredPlacement> {
-        let Some(files) = self.orders.borrow().carried.clone() else {
+        let Some(files) = self.assignment.orders.borrow().carried.clone() else {
             return Ok(order.clone());
         };
         let next = DesiredPlacement {
@@ -69,12 +75,13 @@ impl Actor {
             }),
             ..order.clone()
         };
-        let latest = self.checkpoint.latest().filter(|_| !order.spec.has_saves());
+        let latest = self.status.latest().filter(|_| !order.spec.has_saves());
         let earlier = self
+            .assignment
             .context
             .facilities
             .state
-            .path(&self.home(), self.replica)
+            .path(&self.assignment.home(), self.assignment.replica)
             .join(SAVED_FILES);
         // If files were kept before, those return. The spec that turned them off may be one that failed.
         if latest.is_some_and(|latest| latest.incremental)
@@ -91,14 +98,16 @@ impl Actor {
                 .map(|(latest, _)| latest),
             None => None,
         };
-        let mut saver = self.checkpoint.saver.lock().await;
-        let marker = self.marker(order, self.checkpoint.latest().map(|latest| latest.version));
-        let (services, home, replica, spec) = (
-            self.context.facilities.clone(),
-            self.home(),
-            self.replica,
-            order.spec.clone(),
+        let mut saver = self.saver.lock().await;
+        let marker = Marker::new(
+            &self.assignment,
+            order,
+            self.status.latest().map(|latest| latest.version),
         );
+        let services = self.assignment.context.facilities.clone();
+        let home = self.assignment.home();
+        let replica = self.assignment.replica;
+        let spec = order.spec.clone();
         blocking(move || move_files(&services, &home, replica, &spec, marker, plain)).await?;
         *saver = Saver::default();
         Ok(next)
@@ -152,7 +161,7 @@ fn move_files(
     plain.map_or(Ok(()), |latest| {
         local_checkpoint::store(
             &entry.join(FILES),
-            &home.join(checkpoint::FILE),
+            &home.join(CHECKPOINT_FILE),
             latest.version,
             None,
         )
@@ -162,7 +171,7 @@ fn move_files(
 /// The log of a linked database is in the state directory. One beside the link is the bundle's, and would corrupt the database.
 fn remove_unused_logs(code: &Dir, kept: &[String]) -> io::Result<()> {
     for [logs @ .., database] in kept.iter().map(|path| database_files(path.as_ref())) {
-        let parent = files::open_parent(&code.0, &database)?.map(|(parent, _)| Dir(parent));
+        let parent = nofollow::open_parent(&code.0, &database)?.map(|(parent, _)| Dir(parent));
         if let Some(parent) = parent.filter(|parent| parent.at(name_of(&database)).is_symlink()) {
             logs.iter()
                 .try_for_each(|log| ignore_absent(fs::remove_file(parent.at(name_of(log)))))?;

@@ -4,37 +4,37 @@
 //! power. The next process of the replica in this container then takes it over, if the managers confirm that nothing has superseded
 //! it. Otherwise it is set aside.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    time::Duration,
+pub(crate) mod carry;
+pub(crate) mod unused;
+
+use std::{fs, io, path::Path, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
 };
 
-use tokio::time::{sleep, timeout};
-
-use super::{
-    checkpoint,
-    flush::{Flush, sync_dir},
-    freeze::Frozen,
-    marker::{Marker, Origin},
-    ownership,
-    restore::not_restored,
-    snapshot,
-    store::{DIR, StateStore, entries, ignore_absent},
-    unused,
-};
 use crate::{
-    agents::{
-        dirs::passable,
-        lifecycle::ProcessEnd,
-        placement::{Actor, DesiredPlacement},
-    },
+    agents::{assignment::Assignment, dirs::passable, lifecycle::ProcessEnd, placement::DesiredPlacement},
     blocking,
+    files::{
+        checkpoint::CheckpointFile,
+        cut::freeze::Frozen,
+        disk::{
+            DIR, entries,
+            flush::{Flush, sync_dir},
+            ignore_absent, ownership,
+        },
+        kept::FILES,
+        layout::Layout,
+        remote::PAUSES,
+        restore::{Restorer, not_restored, pack},
+        send::{saver::Saver, sender::Sender},
+        status::SaveStatus,
+        store::{CHECKPOINT_FILE, StateStore, marker::Marker},
+    },
     isolation::account::Account,
-    kept::FILES,
-    machine::boot_id,
-    model::{AgentState, DirectoryStatus, MAX_STATE_DIR_BYTES, Revision, error_chain},
-    saves::saver::Saver,
+    model::{AgentState, DirectoryStatus, MAX_STATE_DIR_BYTES, error_chain},
 };
 
 /// How long the restart of a replica without a lease waits for the managers.
@@ -61,47 +61,29 @@ fn flush_entry(entry: &Path) -> io::Result<()> {
     entry.ancestors().take(4).try_for_each(sync_dir)
 }
 
-impl Actor {
-    pub(crate) fn home(&self) -> PathBuf {
-        self.context.facilities.dirs.home(self.id)
-    }
+/// Decides which files a placement's next process starts with, and prepares them.
+pub(crate) struct Directory {
+    pub assignment: Arc<Assignment>,
+    pub status: Arc<SaveStatus>,
+    pub saver: Arc<Mutex<Saver>>,
+    pub checkpoint: Arc<CheckpointFile>,
+    pub sender: Sender,
+    pub restorer: Restorer,
+}
 
-    pub(crate) fn marker(&self, order: &DesiredPlacement, base: Option<Revision>) -> Marker {
-        Marker {
-            boot: boot_id(),
-            epoch: order.epoch,
-            base,
-            dirty: true,
-            origin: Some(Origin {
-                container: self.context.container,
-                replica: self.replica,
-                agent: order.spec.name.clone(),
-            }),
-            ..Marker::default()
-        }
-    }
-
-    /// Whether a directory can be used or saved: no reboot can have left it older than the latest checkpoint.
-    pub(super) fn is_intact(&self, marker: &Marker) -> bool {
-        !marker.predates_boot() || (self.keeps_through_reboots() && marker.disk_has(self.checkpoint.latest()))
-    }
-
-    /// With `sync` the save is the safer copy: it has all that was delivered, while a power cut can tear a file that the program
-    /// rewrites without `fsync`. Output then need not wait for the local disk either.
-    pub(super) fn keeps_through_reboots(&self) -> bool {
-        !self.orders.borrow().spec.is_sync()
-    }
-
+impl Directory {
     /// Makes this placement, which has no process, the owner of its replica's directory.
     ///
     /// # Errors
     /// Why no process can start.
-    pub(crate) async fn claim_directory(&self, order: &DesiredPlacement) -> Result<(), String> {
+    pub(crate) async fn claim(&self, order: &DesiredPlacement) -> Result<(), String> {
         if !order.spec.has_saves() {
             return Ok(());
         }
-        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
-        let origin = self.marker(order, None).origin;
+        let store = self.assignment.context.facilities.state.clone();
+        let home = self.assignment.home();
+        let replica = self.assignment.replica;
+        let origin = Marker::new(&self.assignment, order, None).origin;
         let claimed = blocking(move || {
             let entry = store.claim(&home, replica)?;
             let legacy = Marker::try_read(&entry)
@@ -116,29 +98,33 @@ impl Actor {
     }
 
     /// Whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
-    pub(crate) async fn is_directory_current(&self, order: &DesiredPlacement) -> Option<bool> {
+    pub(crate) async fn is_current(&self, order: &DesiredPlacement) -> Option<bool> {
         if !order.spec.has_saves() {
             return Some(false);
         }
-        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let store = self.assignment.context.facilities.state.clone();
+        let home = self.assignment.home();
+        let replica = self.assignment.replica;
         let marker = blocking(move || Marker::read(&store.parent(&home, replica))).await;
-        let Some(marker) = marker.filter(|marker| self.is_intact(marker)) else {
+        let Some(marker) = marker.filter(|marker| self.status.is_intact(marker)) else {
             return Some(false);
         };
-        let (uplink, latest) = (&self.context.facilities.uplink, self.checkpoint.latest());
-        let mut pauses = checkpoint::PAUSES;
+        let (uplink, latest) = (&self.assignment.context.facilities.uplink, self.status.latest());
+        let mut pauses = PAUSES;
         let ask = async {
-            while marker.epoch != order.epoch && marker.dirty {
-                match unused::status(uplink, self.context.container, &marker).await {
+            if marker.epoch == order.epoch || !marker.dirty {
+                return marker.epoch == order.epoch || marker.base == latest.map(|latest| latest.version);
+            }
+            loop {
+                match unused::status(uplink, self.assignment.context.container, &marker).await {
                     Some(status) => return status == DirectoryStatus::Current,
                     None => sleep(pauses.next_max_delay()).await,
                 }
             }
-            marker.epoch == order.epoch || marker.base == latest.map(|latest| latest.version)
         };
         tokio::select! {
             is_current = ask => Some(is_current),
-            () = self.dismissed(order) => None,
+            () = self.assignment.dismissed(order) => None,
         }
     }
 
@@ -146,7 +132,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why the process does not start.
-    pub(crate) async fn restore_directory(
+    pub(crate) async fn prepare(
         &self,
         order: &DesiredPlacement,
         keep: bool,
@@ -156,9 +142,11 @@ impl Actor {
             return Ok(());
         }
         // This also waits for the blocking work of a cancelled save.
-        let mut saver = self.checkpoint.saver.lock().await;
-        self.checkpoint.renew_barrier();
-        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let mut saver = self.saver.lock().await;
+        self.status.renew_barrier();
+        let store = self.assignment.context.facilities.state.clone();
+        let home = self.assignment.home();
+        let replica = self.assignment.replica;
         let (old, keep, entry) = blocking(move || {
             let entry = store.parent(&home, replica);
             (
@@ -168,8 +156,8 @@ impl Actor {
             )
         })
         .await;
-        let latest = self.checkpoint.latest();
-        let mut marker = self.marker(order, latest.map(|latest| latest.version));
+        let latest = self.status.latest();
+        let mut marker = Marker::new(&self.assignment, order, latest.map(|latest| latest.version));
         let is_restart = keep && old.epoch == marker.epoch;
         marker.inherited = old.inherited || old.dirty && old.epoch != marker.epoch;
         let mut tree = None;
@@ -179,20 +167,21 @@ impl Actor {
             saver.reuse(is_restart);
         } else {
             *saver = Saver::default();
-            tree = self.unpack(order, &entry, latest, owner).await?;
+            tree = self.restorer.unpack(order, &entry, latest, owner).await?;
         }
-        let restored = self.restore_volumes(order, latest).await?;
+        let restored = self.restorer.restore_volumes(order, latest).await?;
         self.lay_out(order, &entry, keep, owner).await?;
         if !keep || restored.contains(&true) {
-            let (services, entry, spec) =
-                (self.context.facilities.clone(), entry.clone(), order.spec.clone());
+            let services = self.assignment.context.facilities.clone();
+            let entry = entry.clone();
+            let spec = order.spec.clone();
             // A volume that was there already has to be compared with the save.
             let tree = tree.filter(|_| !restored.contains(&false));
             let may_go_back = !spec.keeps_only_volumes() || restored.contains(&true);
             *saver = blocking(move || Saver::restored(&services, &spec, &entry, (latest, tree), may_go_back))
                 .await;
         }
-        let should_flush = self.keeps_through_reboots();
+        let should_flush = self.status.keeps_through_reboots();
         let prepared = blocking(move || {
             remove_archives(&entry)?;
             if keep {
@@ -222,11 +211,42 @@ impl Actor {
         opened.and(written.map_err(|error| not_restored(latest, &error)))
     }
 
+    /// Lays the replica's files over its bundle.
+    async fn lay_out(
+        &self,
+        order: &DesiredPlacement,
+        entry: &Path,
+        is_in_place: bool,
+        owner: Option<Account>,
+    ) -> Result<(), ProcessEnd> {
+        let (spec, generation, entry) = (order.spec.clone(), order.generation, entry.to_owned());
+        let code = spec
+            .bundles
+            .as_ref()
+            .filter(|_| spec.keeps_code())
+            .map(|bundles| bundles.code);
+        let bundle = code.map(|id| (id, self.assignment.context.facilities.bundles.path(id)));
+        let prepared = blocking(move || {
+            Layout {
+                entry: &entry,
+                spec: &spec,
+                generation,
+                bundle,
+                owner,
+                is_in_place,
+            }
+            .prepare()
+        });
+        prepared.await.map_err(|error| {
+            ProcessEnd::not_started(format!("cannot prepare its code and its kept files: {error}"))
+        })
+    }
+
     /// Writes the file that `QUORATE_CHECKPOINT` names. Programs written for whole archives may read it, or test whether it exists.
     ///
     /// A failure does not stop the start: a full disk must not take down the programs that ignore the file.
     async fn provide_archive(&self, entry: &Path, bytes: u64) {
-        let (dir, file) = (entry.join(DIR), self.home().join(checkpoint::FILE));
+        let (dir, file) = (entry.join(DIR), self.assignment.home().join(CHECKPOINT_FILE));
         let written = blocking(move || {
             ignore_absent(fs::remove_file(&file))?;
             let disk = rustix::fs::statvfs(&dir)?;
@@ -235,22 +255,22 @@ impl Actor {
                     "it would take more than half of the free disk space",
                 ));
             }
-            let written = snapshot::write(&dir, &file).inspect_err(|_| _ = fs::remove_file(&file));
+            let written = pack::write(&dir, &file).inspect_err(|_| _ = fs::remove_file(&file));
             written.map_err(|error| io::Error::other(error_chain(&error)))
         });
         if let Err(error) = written
             .await
-            .and(self.checkpoint.put_in_place(checkpoint::FILE).await)
+            .and(self.checkpoint.put_in_place(CHECKPOINT_FILE).await)
         {
-            tracing::warn!(replica = %self.replica, %error, "cannot write the file in QUORATE_CHECKPOINT");
+            tracing::warn!(replica = %self.assignment.replica, %error, "cannot write the file in QUORATE_CHECKPOINT");
         }
     }
 
     async fn await_open(&self, order: &DesiredPlacement, saver: &mut Saver) -> Result<(), ProcessEnd> {
         let opening = async {
-            let mut pauses = checkpoint::PAUSES;
-            while let Err(failure) = self.open_directory(saver, order).await {
-                self.report_step(
+            let mut pauses = PAUSES;
+            while let Err(failure) = self.sender.open_directory(saver, order).await {
+                self.assignment.report_step(
                     order,
                     AgentState::Starting,
                     format!("waiting to open its state directory: {}", failure.reason),
@@ -260,18 +280,7 @@ impl Actor {
         };
         tokio::select! {
             () = opening => Ok(()),
-            () = self.dismissed(order) => Err(ProcessEnd::Ordered),
+            () = self.assignment.dismissed(order) => Err(ProcessEnd::Ordered),
         }
-    }
-
-    /// Reports a state with the number of restarts that was last reported.
-    pub(super) fn report_step(&self, order: &DesiredPlacement, state: AgentState, reason: String) {
-        let restarts = self
-            .context
-            .reports
-            .latest()
-            .get(&self.id)
-            .map_or(0, |report| report.restarts);
-        self.report(order, state, reason, restarts);
     }
 }

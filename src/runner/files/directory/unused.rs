@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 
-use super::{marker::Marker, transfer::hear};
 use crate::{
     agents::context::RunnerServices,
     blocking,
+    files::{remote::transfer::hear, store::marker::Marker},
     model::{CallResponse, ContainerId, DirectoryStatus, RunnerCall},
     streams::uplink::Uplink,
 };

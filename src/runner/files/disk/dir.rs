@@ -13,35 +13,32 @@ use std::{
 
 use rustix::fs::FileType;
 
-use crate::{
-    checkpoints::{ownership::give, store::ignore_absent},
-    isolation::account::Account,
-    saves::scan::files,
-};
+use super::{ignore_absent, nofollow, ownership::give};
+use crate::isolation::account::Account;
 
-pub(super) struct Dir(pub File);
+pub(crate) struct Dir(pub File);
 
 impl Dir {
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
-        files::open_root(path).map(Self)
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        nofollow::open_root(path).map(Self)
     }
 
     /// A path to one of its entries. Use it only with calls that do not follow a link in the last component.
-    pub(super) fn at(&self, name: impl AsRef<OsStr>) -> PathBuf {
+    pub(crate) fn at(&self, name: impl AsRef<OsStr>) -> PathBuf {
         Path::new(&format!("/proc/self/fd/{}", self.0.as_raw_fd())).join(name.as_ref())
     }
 
-    pub(super) fn kind(&self, name: impl AsRef<OsStr>) -> io::Result<Option<FileType>> {
-        Ok(files::stat(&self.0, name.as_ref())?.map(|(kind, _)| kind))
+    pub(crate) fn kind(&self, name: impl AsRef<OsStr>) -> io::Result<Option<FileType>> {
+        Ok(nofollow::stat(&self.0, name.as_ref())?.map(|(kind, _)| kind))
     }
 
     /// Opens a regular file, if there is one.
-    pub(super) fn file(&self, name: &str) -> io::Result<Option<File>> {
-        Ok(files::open(&self.0, name.as_ref(), FileType::RegularFile)?.map(|(file, _)| file))
+    pub(crate) fn file(&self, name: &str) -> io::Result<Option<File>> {
+        Ok(nofollow::open(&self.0, name.as_ref(), FileType::RegularFile)?.map(|(file, _)| file))
     }
 
     /// Opens a directory below this one, and creates what is missing of its path.
-    pub(super) fn provide(&self, path: impl AsRef<Path>, owner: Option<Account>) -> io::Result<Self> {
+    pub(crate) fn provide(&self, path: impl AsRef<Path>, owner: Option<Account>) -> io::Result<Self> {
         path.as_ref()
             .iter()
             .try_fold(Self(self.0.try_clone()?), |dir, name| {
@@ -54,7 +51,7 @@ impl Dir {
     }
 
     /// Replaces a file atomically and durably.
-    pub(super) fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let new = self.at(format!("{name}.new"));
         ignore_absent(fs::remove_file(&new))?;
         let mut file = File::options()

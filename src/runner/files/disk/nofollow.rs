@@ -3,7 +3,7 @@
 use std::{
     ffi::{OsStr, OsString},
     fs::File,
-    io::{self, Read, Seek, SeekFrom},
+    io::{self, Read},
     os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -14,25 +14,18 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{
-    model::save::MAX_SAVE_ENTRIES,
-    save_format::{BLOCK_BYTES, BlockId, HOLE},
-    saves::draft::Draft,
-};
-
-/// Small enough to stay in the processor's cache until it is hashed.
-const READ_BYTES: u64 = 16 * BLOCK_BYTES as u64;
+use crate::model::save::MAX_SAVE_ENTRIES;
 
 /// The metadata that shows whether a file has changed. Programs cannot set the change time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(crate) struct Stamp {
     pub inode: u64,
     pub size: u64,
     changed: Duration,
 }
 
 impl Stamp {
-    pub(super) fn of(stat: &Stat) -> Self {
+    pub(crate) fn of(stat: &Stat) -> Self {
         Self {
             inode: stat.st_ino,
             size: stat.st_size as u64,
@@ -41,7 +34,7 @@ impl Stamp {
     }
 
     /// Whether the next write will get another time. File systems round it, as in <https://git-scm.com/docs/racy-git>.
-    pub(super) fn is_settled(self) -> bool {
+    pub(crate) fn is_settled(self) -> bool {
         let margin = Duration::from_millis(if self.changed.subsec_nanos() == 0 {
             2_000
         } else {
@@ -61,7 +54,7 @@ pub(crate) fn open_root(root: &Path) -> io::Result<File> {
 }
 
 /// Treats an entry as absent if it was removed, or replaced by another type. An event then follows.
-pub(super) fn present<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn present<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => Ok(None),
         other => Ok(Some(other?)),
@@ -116,14 +109,14 @@ pub(crate) fn list(dir: &File) -> io::Result<Vec<OsString>> {
 ///
 /// A lookup can see that the old name is gone before inotify reports the new one, and the cut would have neither. The kernel holds the
 /// directory's lock until it has queued both events, and reading the directory takes that lock.
-pub(super) fn await_renames(dir: &File) -> io::Result<()> {
+pub(crate) fn await_renames(dir: &File) -> io::Result<()> {
     present(Dir::read_from(dir))?.and_then(|mut entries| entries.read());
     Ok(())
 }
 
 /// Whether a file is the [WAL index](https://www.sqlite.org/walformat.html) of the SQLite database next to it. It is always mapped,
 /// and SQLite rebuilds it after a crash.
-pub(super) fn is_sqlite_index(parent: &File, name: &OsStr) -> bool {
+pub(crate) fn is_sqlite_index(parent: &File, name: &OsStr) -> bool {
     let database = name.as_bytes().strip_suffix(b"-shm").map(OsStr::from_bytes);
     database.is_some_and(|name| is_sqlite(parent, name))
 }
@@ -137,41 +130,4 @@ pub(crate) fn is_sqlite(parent: &File, name: &OsStr) -> bool {
         [0; 16],
     );
     file.is_some_and(|(mut file, _)| file.read_exact(&mut header).is_ok() && header == *b"SQLite format 3\0")
-}
-
-/// Adds a file's blocks to the draft. Returns them and their size, which is less than in `stat` if the file has shrunk.
-pub(super) fn read_blocks(
-    mut file: &File,
-    stat: &Stat,
-    old: &[BlockId],
-    draft: &mut Draft,
-) -> io::Result<(Vec<BlockId>, u64)> {
-    let (size, block, mut at) = (stat.st_size as u64, BLOCK_BYTES as u64, 0);
-    let is_sparse = (stat.st_blocks as u64) * 512 + READ_BYTES < size;
-    let mut blocks = Vec::with_capacity(size.div_ceil(block) as usize);
-    let mut buffer = vec![0; size.min(READ_BYTES) as usize];
-    while at < size {
-        if is_sparse {
-            let data = match rustix::fs::seek(file, rustix::fs::SeekFrom::Data(at)) {
-                Err(Errno::NXIO) => size,
-                found => found.unwrap_or(at).min(size),
-            };
-            blocks.resize((data / block) as usize, HOLE);
-            at = file.seek(SeekFrom::Start(data / block * block))?;
-        }
-        let (part, mut read) = (&mut buffer[..(size - at).min(READ_BYTES) as usize], 0);
-        while read < part.len()
-            && let more @ 1.. = file.read(&mut part[read..])?
-        {
-            read += more;
-        }
-        for block in part[..read].chunks(BLOCK_BYTES) {
-            blocks.push(draft.add_block(block, old.get(blocks.len()))?);
-        }
-        at += read as u64;
-        if read < part.len() {
-            break;
-        }
-    }
-    Ok((blocks, at))
 }

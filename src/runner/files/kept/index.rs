@@ -15,12 +15,11 @@ use std::{
 use rustix::fs::{FileType, readlinkat};
 use serde::{Deserialize, Serialize};
 
-use super::dir::Dir;
 use crate::{
     bundles::copy::PACKAGES,
+    files::disk::{dir::Dir, nofollow},
     model::{BundleId, FILES_NOTE, Generation, text::sanitize},
     save_format::content_hash,
-    saves::scan::files,
 };
 
 const FILE: &str = "code.index";
@@ -44,7 +43,7 @@ pub(crate) fn is_saved_at(path: &Path) -> bool {
 
 /// An entry of a bundle. This is a stored format: append variants, and never change one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Original {
+pub(crate) enum Original {
     Directory,
     File {
         size: u64,
@@ -60,23 +59,23 @@ pub(super) enum Original {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Index {
     /// Absent during a deploy.
-    pub(super) bundle: Option<BundleId>,
+    pub(crate) bundle: Option<BundleId>,
     /// The entries of each directory, by its path.
-    pub(super) dirs: BTreeMap<OsString, BTreeMap<OsString, Original>>,
+    pub(crate) dirs: BTreeMap<OsString, BTreeMap<OsString, Original>>,
     /// The same for the entries that interrupted deploys may have changed.
-    pub(super) attempted: BTreeMap<OsString, BTreeMap<OsString, Vec<Original>>>,
+    pub(crate) attempted: BTreeMap<OsString, BTreeMap<OsString, Vec<Original>>>,
     /// The paths that are the replica's even if they equal the bundle's: files that it wrote first, and directories of `keep_files`.
-    pub(super) own: BTreeSet<OsString>,
+    pub(crate) own: BTreeSet<OsString>,
     /// The paths at which the replica's own database or kept file takes the place of the bundle's.
-    pub(super) hidden: BTreeSet<OsString>,
+    pub(crate) hidden: BTreeSet<OsString>,
     /// The replica's files that were replaced when this bundle came, the generation of that deploy, and the bundle before it.
-    pub(super) replaced: BTreeSet<OsString>,
-    pub(super) generation: Generation,
-    pub(super) previous: Option<BundleId>,
+    pub(crate) replaced: BTreeSet<OsString>,
+    pub(crate) generation: Generation,
+    pub(crate) previous: Option<BundleId>,
 }
 
 /// The paths of all files of the SQLite database that `path` would belong to. The database itself is last.
-pub(super) fn database_files(path: &Path) -> [PathBuf; 4] {
+pub(crate) fn database_files(path: &Path) -> [PathBuf; 4] {
     let path = path.as_os_str().as_bytes();
     let mut bases = DATABASE_SUFFIXES
         .iter()
@@ -88,17 +87,17 @@ pub(super) fn database_files(path: &Path) -> [PathBuf; 4] {
 }
 
 /// Whether `keep_files` lists a path, one of its directories, or its database.
-pub(super) fn is_listed(kept: &[String], path: &Path) -> bool {
+pub(crate) fn is_listed(kept: &[String], path: &Path) -> bool {
     kept.iter()
         .any(|one| path.starts_with(one) || database_files(path)[3] == Path::new(one))
 }
 
-pub(super) fn name_of(path: &Path) -> &OsStr {
+pub(crate) fn name_of(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
 impl Index {
-    pub(super) fn of_bundle(id: BundleId, root: &Path) -> io::Result<Self> {
+    pub(crate) fn of_bundle(id: BundleId, root: &Path) -> io::Result<Self> {
         let (mut dirs, mut pending) = (BTreeMap::new(), vec![PathBuf::new()]);
         while let Some(dir) = pending.pop() {
             let mut entries = BTreeMap::new();
@@ -131,7 +130,7 @@ impl Index {
     }
 
     /// The index in a replica's `files`, or an empty one.
-    pub(super) fn read(files: &Dir) -> io::Result<Self> {
+    pub(crate) fn read(files: &Dir) -> io::Result<Self> {
         let (Some(file), mut bytes) = (files.file(FILE)?, Vec::new()) else {
             return Ok(Self::default());
         };
@@ -157,15 +156,15 @@ impl Index {
             .ok_or_else(|| io::Error::other("`code.index` is damaged"))
     }
 
-    pub(super) fn write(&self, files: &Dir) -> io::Result<()> {
+    pub(crate) fn write(&self, files: &Dir) -> io::Result<()> {
         files.write(FILE, &postcard::to_stdvec(self).map_err(io::Error::other)?)
     }
 
-    pub(super) fn get(&self, path: &Path) -> Option<&Original> {
+    pub(crate) fn get(&self, path: &Path) -> Option<&Original> {
         self.dirs.get(path.parent()?.as_os_str())?.get(path.file_name()?)
     }
 
-    pub(super) fn names(&self, dir: &Path) -> impl Iterator<Item = &OsString> + use<'_> {
+    pub(crate) fn names(&self, dir: &Path) -> impl Iterator<Item = &OsString> + use<'_> {
         self.dirs
             .get(dir.as_os_str())
             .into_iter()
@@ -173,7 +172,7 @@ impl Index {
     }
 
     /// Whether a file or a link has the bundle's content. `parent` is its open directory.
-    pub(super) fn matches(&self, parent: &File, path: &Path) -> io::Result<bool> {
+    pub(crate) fn matches(&self, parent: &File, path: &Path) -> io::Result<bool> {
         let name = name_of(path);
         for original in self
             .versions(path)
@@ -184,7 +183,7 @@ impl Index {
                     .is_ok_and(|found| found.as_bytes() == target.as_bytes()),
                 Original::File {
                     size, hash: expected, ..
-                } => match files::open(parent, name, FileType::RegularFile)? {
+                } => match nofollow::open(parent, name, FileType::RegularFile)? {
                     Some((file, stat)) => {
                         stat.st_size as u64 == *size && content_hash(file.take(size + 1))? == *expected
                     }
@@ -200,13 +199,13 @@ impl Index {
     }
 
     /// The entries that interrupted deploys may have put at a path. The list is empty if they may only have removed it.
-    pub(super) fn attempts(&self, path: &Path) -> Option<&Vec<Original>> {
+    pub(crate) fn attempts(&self, path: &Path) -> Option<&Vec<Original>> {
         self.attempted
             .get(path.parent()?.as_os_str())?
             .get(path.file_name()?)
     }
 
-    pub(super) fn versions(&self, path: &Path) -> impl Iterator<Item = &Original> + use<'_> {
+    pub(crate) fn versions(&self, path: &Path) -> impl Iterator<Item = &Original> + use<'_> {
         self.get(path)
             .into_iter()
             .chain(self.attempts(path).into_iter().flatten())
@@ -214,14 +213,14 @@ impl Index {
 
     /// Whether a path belongs to an SQLite database of which the replica has written any file. Mixing the files of two versions
     /// [corrupts it](https://www.sqlite.org/howtocorrupt.html#_mispairing_database_files_and_hot_journals).
-    pub(super) fn is_own_database(&self, parent: &File, path: &Path) -> io::Result<bool> {
+    pub(crate) fn is_own_database(&self, parent: &File, path: &Path) -> io::Result<bool> {
         let [_, log, journal, database] = database_files(path);
-        if !files::is_sqlite(parent, name_of(&database)) {
+        if !nofollow::is_sqlite(parent, name_of(&database)) {
             return Ok(false);
         }
         for one in [&log, &journal, &database] {
             // Merely reading a database creates an empty log.
-            let has_content = files::stat(parent, name_of(one))?.is_some_and(|(_, stat)| stat.st_size > 0);
+            let has_content = nofollow::stat(parent, name_of(one))?.is_some_and(|(_, stat)| stat.st_size > 0);
             if self.hidden.contains(one.as_os_str()) || has_content && !self.matches(parent, one)? {
                 return Ok(true);
             }
@@ -230,14 +229,14 @@ impl Index {
     }
 
     /// Whether an entry, or anything below it, differs in another bundle.
-    pub(super) fn differs(&self, other: &Self, path: &Path) -> bool {
+    pub(crate) fn differs(&self, other: &Self, path: &Path) -> bool {
         self.get(path) != other.get(path)
             || !self.names(path).eq(other.names(path))
             || self.names(path).any(|name| self.differs(other, &path.join(name)))
     }
 
     /// The index that holds while the copy is changed to another bundle.
-    pub(super) fn during_change_to(&self, next: &Self) -> Self {
+    pub(crate) fn during_change_to(&self, next: &Self) -> Self {
         let mut index = Self {
             bundle: None,
             generation: next.generation,
@@ -262,7 +261,7 @@ impl Index {
     }
 
     /// The clauses of the replica's reason about the files that both it and the bundle have.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> + use<> {
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> + use<> {
         let named = |paths: &BTreeSet<OsString>| {
             let name = |path: &OsString| sanitize(&path.to_string_lossy(), 40).replace([';', ':'], "?");
             let more = (paths.len() > NAMED).then(|| format!("and {} more", paths.len() - NAMED));

@@ -13,14 +13,12 @@ use rustix::fs::FileType;
 
 use super::{
     CODE, FILES, SAVED_FILES,
-    dir::Dir,
     index::{database_files, name_of},
 };
 use crate::{
     bundles::kept_files::KeptFiles,
-    checkpoints::store::{DIR, ignore_absent},
+    files::disk::{DIR, dir::Dir, ignore_absent, nofollow},
     isolation::account::Account,
-    saves::scan::files,
 };
 
 fn code_from_state() -> PathBuf {
@@ -28,14 +26,14 @@ fn code_from_state() -> PathBuf {
 }
 
 /// Whether an entry at the top of the state directory is an alias.
-pub(super) fn is_alias(state: &Dir, name: &Path) -> bool {
+pub(crate) fn is_alias(state: &Dir, name: &Path) -> bool {
     let is_named = |path: &Path| Path::new(&KeptFiles::name_of(&path.to_string_lossy())) == name;
     fs::read_link(state.at(name))
         .is_ok_and(|target| target.strip_prefix(code_from_state()).is_ok_and(is_named))
 }
 
 /// An existing entry stays, and a full disk must not stop the programs that need no alias.
-pub(super) fn add_aliases(state: &Dir, paths: &[String]) {
+pub(crate) fn add_aliases(state: &Dir, paths: &[String]) {
     for path in paths {
         let _ = symlink(code_from_state().join(path), state.at(KeptFiles::name_of(path)));
     }
@@ -49,7 +47,7 @@ fn remove_aliases(state: &Dir, paths: &[String]) -> io::Result<()> {
 }
 
 /// Moves the `keep_files` that were [links into the state directory](KeptFiles) to their own paths.
-pub(super) fn unlink_kept_files(
+pub(crate) fn unlink_kept_files(
     entry: &Path,
     code: &Dir,
     paths: &[String],
@@ -59,7 +57,7 @@ pub(super) fn unlink_kept_files(
     remove_aliases(&state, paths)?;
     for path in paths.iter().map(Path::new) {
         let (stored, name) = (KeptFiles::name_of(&path.to_string_lossy()), name_of(path));
-        if let Some((parent, _)) = files::open_parent(&code.0, path)? {
+        if let Some((parent, _)) = nofollow::open_parent(&code.0, path)? {
             let parent = Dir(parent);
             if fs::read_link(parent.at(name))
                 .is_ok_and(|target| target.is_absolute() && target.ends_with(Path::new(DIR).join(&stored)))
@@ -82,14 +80,14 @@ pub(super) fn unlink_kept_files(
 }
 
 /// The reverse, for a spec that has turned `files` off.
-pub(super) fn relink_kept_files(state: &Dir, paths: &[String]) -> io::Result<()> {
+pub(crate) fn relink_kept_files(state: &Dir, paths: &[String]) -> io::Result<()> {
     remove_aliases(state, paths)?;
     for path in paths {
         let (saved, stored) = (
             Path::new(SAVED_FILES).join(CODE).join(path),
             KeptFiles::name_of(path),
         );
-        let parent = files::open_parent(&state.0, &saved)?.map(|(parent, _)| Dir(parent));
+        let parent = nofollow::open_parent(&state.0, &saved)?.map(|(parent, _)| Dir(parent));
         if let (Some(parent), None) = (parent, state.kind(&stored)?) {
             for (from, to) in database_files(&saved).iter().zip(database_files(stored.as_ref())) {
                 if parent

@@ -15,22 +15,22 @@
 //! All of them are in one save, so they go back to the same moment. A spec that keeps no files leaves `.quorate-files` in its state
 //! directory, where a later one finds it again.
 //!
-//! [`layout`] prepares the directories before a start, and [`scope`] tells a save what to read.
+//! [`scope`] tells a save what to read, and `layout` prepares these directories before a start.
 
-pub(super) mod carry;
-mod dir;
-pub(super) mod index;
-pub(super) mod layout;
-mod listed;
-pub(super) mod local_checkpoint;
-mod merge;
-pub(super) mod scope;
-pub(super) mod volumes;
+pub(crate) mod index;
+pub(crate) mod listed;
+pub(crate) mod local_checkpoint;
+pub(crate) mod scope;
+pub(crate) mod volumes;
+pub(crate) mod written;
 
 /// The directory beside the state directory, and its name in a save.
-pub(super) const FILES: &str = "files";
-pub(super) const SAVED_FILES: &str = ".quorate-files";
+pub(crate) const FILES: &str = "files";
+pub(crate) const SAVED_FILES: &str = ".quorate-files";
 
-pub(super) const CODE: &str = "code";
-pub(super) const HOME: &str = "home";
-const REPLACED: &str = "replaced";
+pub(crate) const CODE: &str = "code";
+pub(crate) const HOME: &str = "home";
+pub(crate) const REPLACED: &str = "replaced";
+
+/// Exists beside `files` once the code has the bundle's files too. It is in no save.
+pub(crate) const COMPLETE: &str = "code.complete";

@@ -14,18 +14,17 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use rustix::fs::{FileType, Stat};
 
 use super::{
-    CODE, FILES, HOME, SAVED_FILES,
-    dir::Dir,
+    CODE, COMPLETE, FILES, HOME, SAVED_FILES,
     index::{Index, Original, database_files, is_listed},
     listed::is_alias,
     volumes::{self, Volume},
 };
 use crate::{
+    files::disk::{dir::Dir, nofollow},
     model::{AgentSpec, BundleId},
-    saves::scan::files,
 };
 
-pub(super) const BYTECODE: &str = "__pycache__";
+pub(crate) const BYTECODE: &str = "__pycache__";
 
 /// The file that [marks a directory as a cache](https://bford.info/cachedir/), and its first bytes.
 pub(crate) const CACHE_TAG: &str = "CACHEDIR.TAG";
@@ -64,7 +63,7 @@ impl Scope {
             .exclude
             .iter()
             .for_each(|pattern| _ = excluded.add_line(None, pattern));
-        let index = match entry.join(super::layout::COMPLETE).try_exists()? {
+        let index = match entry.join(COMPLETE).try_exists()? {
             true => Index::read(&Dir::open(&files)?)?,
             false => Index::default(),
         };
@@ -113,15 +112,15 @@ impl Scope {
         if rest.as_os_str().is_empty() {
             return root.try_clone().map(Some);
         }
-        match files::open(root, &self.locate(top.as_ref()), FileType::Directory)? {
-            Some((top, _)) => Ok(files::open_parent(&top, rest)?.map(|(parent, _)| parent)),
+        match nofollow::open(root, &self.locate(top.as_ref()), FileType::Directory)? {
+            Some((top, _)) => Ok(nofollow::open_parent(&top, rest)?.map(|(parent, _)| parent)),
             None => Ok(None),
         }
     }
 
     /// The sorted names that a directory has, or that it may have in a save.
     pub(crate) fn list(&self, dir: &File, path: &Path) -> io::Result<Vec<OsString>> {
-        let mut names = files::list(dir)?;
+        let mut names = nofollow::list(dir)?;
         let places = self.places().filter(|_| path.as_os_str().is_empty());
         names.extend(places.map(|(name, _)| name.into()));
         names.extend(
@@ -171,7 +170,7 @@ impl Scope {
     /// Whether an open directory is left out because it has a cache tag.
     pub(crate) fn is_cache(&self, dir: &File, path: &Path) -> bool {
         let (tag, mut start) = (
-            || files::open(dir, OsStr::new(CACHE_TAG), FileType::RegularFile),
+            || nofollow::open(dir, OsStr::new(CACHE_TAG), FileType::RegularFile),
             [0; 43],
         );
         self.optional(path).is_some()

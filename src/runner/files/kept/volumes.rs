@@ -20,11 +20,10 @@ use std::{
 
 use rustix::fs::{FileType, syncfs};
 
-use super::dir::Dir;
 use crate::{
     agents::removal,
     archive::{self, Kind},
-    checkpoints::store::ignore_absent,
+    files::disk::{dir::Dir, ignore_absent},
     model::{
         AgentKind, AgentSpec, IMAGE_VOLUMES_FILE, Mount, MountKind, RESTORE_DIR, RESTORE_PENDING, error_chain,
     },
@@ -158,11 +157,11 @@ impl Volume {
     }
 
     /// A path to the volume that the agent cannot redirect.
-    pub(super) fn pinned_path(&self) -> PathBuf {
+    pub(crate) fn pinned_path(&self) -> PathBuf {
         self.dir.at(".")
     }
 
-    pub(super) fn excludes(&self, saved: &Path) -> bool {
+    pub(crate) fn excludes(&self, saved: &Path) -> bool {
         saved
             .strip_prefix(&self.name)
             .is_ok_and(|inner| self.foreign.iter().any(|one| one == inner))

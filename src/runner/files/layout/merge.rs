@@ -20,14 +20,19 @@ use std::{
 
 use rustix::fs::FileType;
 
-use super::{
-    REPLACED,
-    dir::Dir,
-    index::{DELETED, Index, Original, database_files, is_listed, name_of},
-    scope::BYTECODE,
-};
 use crate::{
-    agents::removal, bundles::copy, isolation::account::Account, model::Generation, saves::scan::files,
+    agents::removal,
+    bundles::copy,
+    files::{
+        disk::{dir::Dir, nofollow},
+        kept::{
+            REPLACED,
+            index::{DELETED, Index, Original, database_files, is_listed, name_of},
+            scope::BYTECODE,
+        },
+    },
+    isolation::account::Account,
+    model::Generation,
 };
 
 /// The most deploys whose replaced files are retained.
@@ -68,7 +73,7 @@ impl Merge<'_> {
         self.merge_children(code, Path::new(""), is_complete)?;
         if self.files.kind(REPLACED)?.is_some() {
             let replaced = Dir::open(&self.files.at(REPLACED))?;
-            let names = files::list(&replaced.0)?;
+            let names = nofollow::list(&replaced.0)?;
             let all = BTreeSet::<Generation>::from_iter(
                 names.iter().filter_map(|name| name.to_str()?.parse().ok()),
             );
@@ -221,7 +226,7 @@ impl Merge<'_> {
         let is_data = || {
             is_listed(self.kept, path)
                 || File::open(self.bundle)
-                    .is_ok_and(|root| files::is_sqlite(&root, database_files(path)[3].as_os_str()))
+                    .is_ok_and(|root| nofollow::is_sqlite(&root, database_files(path)[3].as_os_str()))
         };
         copy::entry(&from, &new, self.owner, &is_data)?;
         fs::rename(new, at)
@@ -246,8 +251,8 @@ impl Merge<'_> {
             return Ok(None);
         }
         Ok(
-            match files::open_parent(&self.files.0, &replaced_path(self.old.generation, path))? {
-                Some((dir, name)) => files::stat(&dir, name)?.map(|_| Dir(dir)),
+            match nofollow::open_parent(&self.files.0, &replaced_path(self.old.generation, path))? {
+                Some((dir, name)) => nofollow::stat(&dir, name)?.map(|_| Dir(dir)),
                 None => None,
             },
         )

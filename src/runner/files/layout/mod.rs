@@ -1,5 +1,7 @@
 //! Prepares a replica's code and home for its next process. Everything here blocks, and can be repeated after a crash.
 
+mod merge;
+
 use std::{
     fs::{self, DirBuilder, File, Permissions},
     io,
@@ -8,31 +10,27 @@ use std::{
 };
 
 use nix::unistd::{Gid, Uid};
-use rustix::fs::FileType;
 
-use super::{
-    CODE, FILES, HOME, REPLACED, SAVED_FILES,
-    dir::Dir,
-    index::{Index, Original},
-    listed::{add_aliases, relink_kept_files, unlink_kept_files},
-    local_checkpoint,
-    merge::Merge,
-    scope::BYTECODE,
-};
+use self::merge::Merge;
 use crate::{
     agents::removal,
-    checkpoints::{
-        flush::{Flush, sync_dir},
-        ownership,
-        store::{DIR, entries, ignore_absent},
+    files::{
+        disk::{
+            DIR,
+            dir::Dir,
+            flush::{Flush, sync_dir},
+            ignore_absent, ownership,
+        },
+        kept::{
+            CODE, COMPLETE, FILES, HOME, REPLACED, SAVED_FILES,
+            index::Index,
+            listed::{add_aliases, relink_kept_files, unlink_kept_files},
+            local_checkpoint,
+        },
     },
     isolation::account::Account,
     model::{AgentSpec, BundleId, Generation},
-    saves::scan::files,
 };
-
-/// Exists beside `files` once the code has the bundle's files too. It is in no save.
-pub(super) const COMPLETE: &str = "code.complete";
 
 const SCRATCH: &str = "scratch";
 
@@ -146,7 +144,7 @@ impl Layout<'_> {
 }
 
 /// Opens or creates a replica's `files`. It belongs to the runner, so that the agent cannot replace its directories with links.
-pub(super) fn open_files(entry: &Path) -> io::Result<Dir> {
+pub(crate) fn open_files(entry: &Path) -> io::Result<Dir> {
     let files = Dir::open(entry)?.provide(FILES, None)?;
     fchown(
         &files.0,
@@ -163,38 +161,4 @@ pub(crate) fn notes(files: &Path) -> impl Iterator<Item = String> + use<> {
         .and_then(|files| Index::read(&files))
         .unwrap_or_default()
         .notes()
-}
-
-/// Whether the `files` in `entry` may have anything that their replica wrote.
-pub(crate) fn has_own_files(entry: &Path) -> bool {
-    let files = entry.join(FILES);
-    let has_own_code = || {
-        is_written(
-            &Index::read(&Dir::open(&files)?)?,
-            &Dir::open(&files.join(CODE))?,
-            Path::new(""),
-        )
-    };
-    [HOME, REPLACED]
-        .iter()
-        .any(|name| entries(&files.join(name)).next().is_some())
-        || files.join(local_checkpoint::FILE).exists()
-        || files.join(CODE).exists() && has_own_code().unwrap_or(true)
-}
-
-fn is_written(index: &Index, dir: &Dir, path: &Path) -> io::Result<bool> {
-    for name in files::list(&dir.0)?.iter().filter(|name| *name != BYTECODE) {
-        let path = path.join(name);
-        let differs = match (index.get(&path), dir.kind(name)?) {
-            (Some(Original::Packages), _) => false,
-            (Some(Original::Directory), Some(FileType::Directory)) => {
-                is_written(index, &Dir::open(&dir.at(name))?, &path)?
-            }
-            _ => !index.matches(&dir.0, &path)?,
-        };
-        if differs {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

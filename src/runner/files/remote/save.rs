@@ -1,4 +1,4 @@
-//! Sends deltas to the manager, and reads saves from it.
+//! Reads an incremental save from the manager.
 
 use std::{io, sync::Arc};
 
@@ -9,61 +9,16 @@ use tokio::{
     time::timeout,
 };
 
-use super::draft::Delta;
+use super::transfer::{MOVED, hear_offset};
 use crate::{
     agents::context::RunnerServices,
-    blocking,
-    checkpoints::transfer::{MOVED, failed, hear, hear_offset, offer_chunks, write_all},
     model::{
-        Blob, CallResponse, Checkpoint, PlacementId, RunnerCall,
-        save::{MAX_SAVE_FRAME_BYTES, SaveAge, SaveHeader, SegmentRead},
+        CallResponse, Checkpoint, PlacementId, RunnerCall,
+        save::{MAX_SAVE_FRAME_BYTES, SegmentRead},
     },
     save_format::{Catalog, Source, Template, Tree},
     wire::{self, streams::Stream},
 };
-
-/// Sends a delta once, and returns the last response.
-pub(super) async fn send(
-    services: &RunnerServices,
-    delta: &Arc<Delta>,
-    chunks: &[Blob],
-    header: SaveHeader,
-    age: impl Fn() -> SaveAge,
-) -> Result<CallResponse, io::Error> {
-    let _turn = services
-        .saves
-        .admit(
-            &services.saves.large_saves,
-            chunks.iter().map(|chunk| chunk.bytes).sum(),
-        )
-        .await;
-    let mut unreadable = None;
-    let sent = async {
-        let call = RunnerCall::PutSave(header);
-        let (mut stream, _place) = services.uplink.call(&call).await.map_err(CallResponse::Failed)?;
-        hear_offset(&mut stream).await?;
-        let told = timeout(
-            MOVED,
-            wire::write_frame(&mut stream, &age(), MAX_SAVE_FRAME_BYTES),
-        )
-        .await;
-        told.map_err(failed)?.map_err(failed)?;
-        let wanted = match header.batched {
-            Some(_) => vec![true],
-            None => offer_chunks(&mut stream, chunks).await?,
-        };
-        for at in Vec::from_iter((0..wanted.len()).filter(|at| wanted[*at])) {
-            let delta = delta.clone();
-            match blocking(move || delta.segment(at)).await {
-                Ok(segment) => write_all(&mut stream, &segment).await.map_err(failed)?,
-                Err(error) => return Err(CallResponse::Failed(unreadable.insert(error).to_string())),
-            }
-        }
-        hear(&mut stream).await
-    };
-    let response = sent.await.unwrap_or_else(|last| last);
-    unreadable.map_or(Ok(response), Err)
-}
 
 /// An incremental save on the manager. After an error, open it again.
 pub(crate) struct RemoteSave<'a> {
@@ -86,7 +41,7 @@ impl<'a> RemoteSave<'a> {
     }
 
     /// The same for a caller that will download only `bytes` of the files.
-    pub(super) async fn open_for(
+    pub(crate) async fn open_for(
         services: &'a RunnerServices,
         placement: PlacementId,
         save: Checkpoint,

@@ -13,16 +13,18 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::checkpoint::PAUSES;
 use crate::{
-    agents::{
-        context::RunnerServices,
-        placement::{Actor, DesiredPlacement},
+    agents::{assignment::Assignment, context::RunnerServices, placement::DesiredPlacement},
+    files::{
+        kept::{SAVED_FILES, local_checkpoint},
+        remote::{
+            PAUSES,
+            save::{RemoteSave, Replaced},
+        },
+        status::SaveStatus,
     },
-    kept::{SAVED_FILES, local_checkpoint},
     model::{AgentState, Checkpoint, PlacementId, error_chain, text::byte_size},
     save_format::{Entry, Export, Tree},
-    saves::remote::{RemoteSave, Replaced},
 };
 
 const TAR_HEADER_BYTES: usize = 512;
@@ -33,12 +35,12 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 const PARTS_IN_FLIGHT: usize = 3;
 
 /// Chooses the entries of a save by their paths.
-pub(super) type Selection<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
+pub(crate) type Selection<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 /// Writes a save's archive to a new file. Returns whether there was anything to write.
 ///
 /// With `is_plain`, the agent has no saves any more. Of a save with kept files, it gets only the checkpoint of the local API.
-pub(super) async fn to_file(
+pub(crate) async fn to_file(
     services: &RunnerServices,
     placement: PlacementId,
     save: Checkpoint,
@@ -73,13 +75,13 @@ pub(super) async fn to_file(
 }
 
 /// The parts of an archive, as a blocking reader.
-pub(super) struct Parts {
+pub(crate) struct Parts {
     receiver: mpsc::Receiver<Vec<u8>>,
     current: Cursor<Vec<u8>>,
 }
 
 impl Parts {
-    pub(super) fn channel() -> (mpsc::Sender<Vec<u8>>, Self) {
+    pub(crate) fn channel() -> (mpsc::Sender<Vec<u8>>, Self) {
         let (sender, receiver) = mpsc::channel(2);
         (
             sender,
@@ -105,11 +107,17 @@ impl Read for Parts {
     }
 }
 
-impl Actor {
+/// Downloads the saves of one placement, and reports the progress.
+pub(crate) struct Downloader<'a> {
+    pub assignment: &'a Assignment,
+    pub status: &'a SaveStatus,
+}
+
+impl Downloader<'_> {
     /// Sends the parts of a save's archive, and returns its tree. It retries for as long as it takes, and resumes where it stopped.
     ///
     /// Returns `None` if the receiver has gone, or the save has.
-    pub(super) async fn download(
+    pub(crate) async fn download(
         &self,
         order: &DesiredPlacement,
         save: Checkpoint,
@@ -125,11 +133,11 @@ impl Actor {
             {
                 Ok(tree) => return Some(tree),
                 Err(Ok(Replaced(latest))) => {
-                    self.checkpoint.set_latest(latest);
+                    self.status.set_latest(latest);
                     return None;
                 }
                 Err(_) if parts.is_closed() => return None,
-                Err(Err(error)) => self.report_step(
+                Err(Err(error)) => self.assignment.report_step(
                     order,
                     AgentState::Starting,
                     format!("waiting for its checkpoint: {}", error_chain(&error)),
@@ -147,7 +155,8 @@ impl Actor {
         parts: &mpsc::Sender<Vec<u8>>,
         sent: &mut u64,
     ) -> io::Result<Tree> {
-        let (remote, tree) = RemoteSave::open(&self.context.facilities, self.id, save).await?;
+        let (remote, tree) =
+            RemoteSave::open(&self.assignment.context.facilities, self.assignment.id, save).await?;
         let (mut templates, mut skipped) = (Export::of_some(&tree, wanted), 0);
         while skipped < *sent
             && let Some(part) = templates.next()
@@ -173,7 +182,7 @@ impl Actor {
                     byte_size(*sent),
                     byte_size(save.blob.bytes)
                 );
-                self.report_step(order, AgentState::Starting, progress);
+                self.assignment.report_step(order, AgentState::Starting, progress);
                 reported = Instant::now();
             }
         }

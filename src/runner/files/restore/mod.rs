@@ -1,30 +1,30 @@
-//! Fills a replica's state directory, code, home and new volumes from its latest checkpoint and its bundle.
+//! Fills a replica's state directory, kept files and new volumes from its latest checkpoint.
+
+pub(crate) mod download;
+pub(crate) mod pack;
 
 use std::{
     fs::{self, File},
     io::{self, Read},
     path::Path,
+    sync::Arc,
 };
 
-use super::{
-    checkpoint,
-    download::{Parts, Selection},
-    store::{DIR, StateStore},
-};
+use self::download::{Downloader, Parts, Selection};
 use crate::{
-    agents::{
-        lifecycle::ProcessEnd,
-        placement::{Actor, DesiredPlacement},
-    },
+    agents::{assignment::Assignment, lifecycle::ProcessEnd, placement::DesiredPlacement},
     archive::{self, ArchiveError, Kind},
     blocking,
-    isolation::account::Account,
-    kept::{
-        FILES, SAVED_FILES,
-        layout::Layout,
-        local_checkpoint,
-        volumes::{Volume, is_in_volume},
+    files::{
+        disk::DIR,
+        kept::{
+            FILES, SAVED_FILES, local_checkpoint,
+            volumes::{Volume, is_in_volume},
+        },
+        status::SaveStatus,
+        store::{CHECKPOINT_FILE, StateStore},
     },
+    isolation::account::Account,
     model::{Checkpoint, error_chain},
     save_format::Tree,
 };
@@ -40,22 +40,26 @@ fn unpack_state(entry: &Path, from: impl Read, owner: Option<Account>) -> Result
     archive::unpack(from, &entry.join(DIR), Kind::StateDirectory { owner })
 }
 
-impl Actor {
+/// Restores the files of one placement.
+pub(crate) struct Restorer {
+    pub assignment: Arc<Assignment>,
+    pub status: Arc<SaveStatus>,
+}
+
+impl Restorer {
     /// Replaces the directory with a checkpoint's files. Returns the tree of an incremental save; any other is in the placement's home.
     ///
     /// If an operator has restored the checkpoint, this also marks the volumes for [`Self::restore_volumes`].
-    pub(super) async fn unpack(
+    pub(crate) async fn unpack(
         &self,
         order: &DesiredPlacement,
         entry: &Path,
         from: Option<Checkpoint>,
         owner: Option<Account>,
     ) -> Result<Option<Tree>, ProcessEnd> {
-        let (store, entry, file) = (
-            self.context.facilities.state.clone(),
-            entry.to_owned(),
-            self.home().join(checkpoint::FILE),
-        );
+        let store = self.assignment.context.facilities.state.clone();
+        let entry = entry.to_owned();
+        let file = self.assignment.home().join(CHECKPOINT_FILE);
         if let Some(save) = from.filter(|save| save.incremental) {
             if save.restored_from != 0 {
                 let spec = order.spec.clone();
@@ -98,7 +102,7 @@ impl Actor {
     }
 
     /// Restores the volumes that are new. Returns for each saved volume whether it was.
-    pub(super) async fn restore_volumes(
+    pub(crate) async fn restore_volumes(
         &self,
         order: &DesiredPlacement,
         from: Option<Checkpoint>,
@@ -136,10 +140,14 @@ impl Actor {
         unpack: Box<dyn FnOnce(Parts) -> io::Result<()> + Send>,
     ) -> Result<Option<Tree>, ProcessEnd> {
         let (sender, parts) = Parts::channel();
+        let downloader = Downloader {
+            assignment: &self.assignment,
+            status: &self.status,
+        };
         let downloading = async {
             tokio::select! {
-                tree = self.download(order, save, wanted, sender) => Ok(tree),
-                () = self.dismissed(order) => Err(ProcessEnd::Ordered),
+                tree = downloader.download(order, save, wanted, sender) => Ok(tree),
+                () = self.assignment.dismissed(order) => Err(ProcessEnd::Ordered),
             }
         };
         // The thread is awaited even if the download is cancelled, so that it cannot write into the next directory.
@@ -149,44 +157,13 @@ impl Actor {
             .map(|()| tree)
             .map_err(|error| not_restored(Some(save), &error))
     }
-
-    /// Lays the replica's files over its bundle.
-    pub(super) async fn lay_out(
-        &self,
-        order: &DesiredPlacement,
-        entry: &Path,
-        is_in_place: bool,
-        owner: Option<Account>,
-    ) -> Result<(), ProcessEnd> {
-        let (spec, generation, entry) = (order.spec.clone(), order.generation, entry.to_owned());
-        let code = spec
-            .bundles
-            .as_ref()
-            .filter(|_| spec.keeps_code())
-            .map(|bundles| bundles.code);
-        let bundle = code.map(|id| (id, self.context.facilities.bundles.path(id)));
-        let prepared = blocking(move || {
-            Layout {
-                entry: &entry,
-                spec: &spec,
-                generation,
-                bundle,
-                owner,
-                is_in_place,
-            }
-            .prepare()
-        });
-        prepared.await.map_err(|error| {
-            ProcessEnd::not_started(format!("cannot prepare its code and its kept files: {error}"))
-        })
-    }
 }
 
 fn volumes_failed(error: io::Error) -> ProcessEnd {
     ProcessEnd::not_started(format!("cannot prepare its volumes: {error}"))
 }
 
-pub(super) fn not_restored(from: Option<Checkpoint>, error: &io::Error) -> ProcessEnd {
+pub(crate) fn not_restored(from: Option<Checkpoint>, error: &io::Error) -> ProcessEnd {
     ProcessEnd::not_started(match from {
         Some(Checkpoint { version, .. }) => {
             format!("cannot restore the state directory from checkpoint {version}: {error}")

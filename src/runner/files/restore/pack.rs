@@ -25,7 +25,7 @@ use crate::{
 const MAX_DEPTH: usize = 100;
 
 /// Archives a directory that no process is changing into a new file.
-pub(super) fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {
+pub(crate) fn write(dir: &Path, to: &Path) -> Result<(), ArchiveError> {
     let failed = ArchiveError::io::<io::Error>(dir);
     let file = File::options().write(true).create_new(true).mode(0o600).open(to);
     let out = BufWriter::with_capacity(256 << 10, file.map_err(&failed)?);

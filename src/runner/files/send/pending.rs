@@ -2,9 +2,11 @@
 
 use std::{io, sync::Arc, time::Instant};
 
-use super::{cut::Tracker, draft::Delta};
 use crate::{
-    kept::index,
+    files::{
+        cut::{Tracker, draft::Delta},
+        kept::index,
+    },
     model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES},
     save_format::Entry,
 };

@@ -1,4 +1,4 @@
-//! Saves the changes of one placement's state directory: takes a cut, syncs it to the local disk, and sends it.
+//! The progress of one placement's saves, and their blocking steps: taking a cut, and syncing it to the local disk.
 //!
 //! A save is cancelled when its process exits. All progress is therefore kept in the [`Saver`], and blocking work holds its lock. A
 //! delta whose outcome is unknown is sent again until the managers answer, because the next one must know its predecessor.
@@ -10,26 +10,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::sync::Notify;
 
-use super::{
-    cut::{Cut, Tracker, Urgency},
-    limits::Survey,
-    pending::Pending,
-    remote::{self, RemoteSave},
-};
+use super::pending::Pending;
 use crate::{
-    agents::{
-        context::RunnerServices,
-        placement::{Actor, DesiredPlacement},
+    agents::context::RunnerServices,
+    files::{
+        cut::{Cut, Tracker, Urgency, limits::Survey},
+        disk::DIR,
+        kept::scope::Scope,
+        store::marker::Marker,
     },
-    blocking,
-    checkpoints::{marker::Marker, save::SaveError, store::DIR, transfer::hear},
-    kept::scope::Scope,
-    model::{
-        AgentSpec, CallResponse, Checkpoint, RunnerCall, error_chain,
-        save::{SaveAge, SaveHeader, SaveLink},
-    },
+    model::{AgentSpec, Checkpoint},
     process::shims::Shims,
     save_format::Tree,
 };
@@ -44,14 +36,14 @@ const MAX_REST: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Saver {
     /// Set until the managers have been told that the directory was restored.
-    restore: Option<u64>,
+    pub(super) restore: Option<u64>,
     /// When the managers last confirmed that the directory is open.
-    opened: Option<Instant>,
+    pub(super) opened: Option<Instant>,
     /// The latest checkpoint, and whether the next save is a delta on top of it.
-    base: (Option<Checkpoint>, bool),
+    pub(super) base: (Option<Checkpoint>, bool),
     /// The directory's parent, and the changes since `base`.
-    tracked: Option<(PathBuf, Tracker)>,
-    pending: Option<Pending>,
+    pub(super) tracked: Option<(PathBuf, Tracker)>,
+    pub(super) pending: Option<Pending>,
     rests_until: Option<Instant>,
 }
 
@@ -95,7 +87,7 @@ impl Saver {
         }
     }
 
-    /// Whether it is time for [`Actor::open_directory`].
+    /// Whether it is time to open the directory again.
     pub(crate) fn must_open(&self) -> bool {
         self.opened.is_none_or(|at| at.elapsed() >= ASK_LOSS_EVERY)
     }
@@ -127,7 +119,7 @@ impl Saver {
     }
 
     /// Adopts the managers' latest checkpoint. If it is an unexpected one, the next attempt compares all files with it.
-    fn rebase(&mut self, latest: Option<Checkpoint>, takes_delta: bool) {
+    pub(super) fn rebase(&mut self, latest: Option<Checkpoint>, takes_delta: bool) {
         // Sending the pending delta again will confirm it.
         let is_pending = self
             .pending
@@ -140,7 +132,7 @@ impl Saver {
     }
 
     /// Takes a cut, makes it pending, and syncs its files. Blocks.
-    fn prepare(&mut self, attempt: &Attempt) -> Result<Cut, String> {
+    pub(super) fn prepare(&mut self, attempt: &Attempt) -> Result<Cut, String> {
         let Some((_, tracker)) = &mut self.tracked else {
             return Ok(Cut::Deferred);
         };
@@ -173,7 +165,7 @@ impl Saver {
     }
 
     /// Syncs the files that were read from the page cache. Otherwise a reboot could bring back files that are older than a save. Blocks.
-    fn flush(&mut self, attempt: &Attempt) {
+    pub(super) fn flush(&mut self, attempt: &Attempt) {
         let Some((_, tracker)) = &mut self.tracked else {
             return;
         };
@@ -187,7 +179,7 @@ impl Saver {
     }
 
     /// Gives the pending delta up. Returns a description of the directory's largest files. Blocks.
-    fn abandon(&mut self) -> String {
+    pub(super) fn abandon(&mut self) -> String {
         self.pending = None;
         let Some((_, tracker)) = &mut self.tracked else {
             return String::new();
@@ -197,7 +189,7 @@ impl Saver {
     }
 
     /// Records that the pending delta is saved. Blocks.
-    fn confirm(&mut self, saved: Checkpoint, attempt: &Attempt, is_last: bool) {
+    pub(super) fn confirm(&mut self, saved: Checkpoint, attempt: &Attempt, is_last: bool) {
         (self.base, self.pending) = ((Some(saved), true), None);
         self.tracked.iter_mut().for_each(|(_, tracker)| tracker.commit());
         // With the old marker, the same directory is merely saved again.
@@ -206,7 +198,7 @@ impl Saver {
 }
 
 /// Begins to follow the files whose state directory is in `parent`. Blocks.
-fn track(
+pub(super) fn track(
     services: &RunnerServices,
     spec: &AgentSpec,
     parent: &Path,
@@ -226,162 +218,6 @@ fn track(
     ))
 }
 
-fn unreadable(error: io::Error) -> String {
+pub(super) fn unreadable(error: io::Error) -> String {
     format!("cannot read the copy of its changes: {error}")
-}
-
-type Locked = OwnedMutexGuard<Saver>;
-
-async fn with_lock<T: Send + 'static>(
-    mut saver: Locked,
-    work: impl FnOnce(&mut Saver) -> T + Send + 'static,
-) -> (T, Locked) {
-    blocking(move || (work(&mut saver), saver)).await
-}
-
-impl Actor {
-    /// Tells the managers that a process may write to the directory, and learns their latest checkpoint.
-    pub(crate) async fn open_directory(
-        &self,
-        saver: &mut Saver,
-        order: &DesiredPlacement,
-    ) -> Result<(), SaveError> {
-        let uplink = &self.context.facilities.uplink;
-        let call = RunnerCall::OpenDirectory {
-            placement: self.id,
-            epoch: order.epoch,
-            restore: saver.restore,
-        };
-        let (mut stream, _place) = uplink.call(&call).await.map_err(SaveError::temporary)?;
-        let (latest, takes_delta) = match hear(&mut stream).await? {
-            CallResponse::Opened { latest, takes_delta } => (latest, takes_delta),
-            other => return Err(other.into()),
-        };
-        self.checkpoint.set_latest(latest);
-        saver.rebase(latest, takes_delta);
-        saver.restore = None;
-        saver.opened = Some(Instant::now());
-        Ok(())
-    }
-
-    /// Saves the changes of an open directory. Returns false if that has to wait, because it needs a pause.
-    pub(crate) async fn save_changes(&self, mut saver: Locked, attempt: Attempt) -> Result<bool, SaveError> {
-        if saver.pending.is_some() {
-            saver = self.send_pending(saver, attempt.clone(), false).await?;
-        }
-        if saver
-            .tracked
-            .as_ref()
-            .is_none_or(|(parent, _)| *parent != attempt.parent)
-        {
-            saver = self.track(saver, attempt.clone()).await?;
-        }
-        let services = &self.context.facilities.saves;
-        let mut turn = match attempt.shims {
-            Some(_) => services.turns.acquire().await.ok(),
-            // The save after an exit has a deadline, and no later writes to wait for.
-            None => None,
-        };
-        let (reading, copy) = (services.cuts.acquire().await, attempt.clone());
-        let (cut, saver) = with_lock(saver, move |saver| saver.prepare(&copy)).await;
-        drop(reading);
-        turn.take_if(|_| {
-            saver
-                .pending
-                .as_ref()
-                .is_some_and(|pending| pending.batched.is_none())
-        });
-        let (cut, is_last) = (cut.map_err(SaveError::permanent)?, attempt.shims.is_none());
-        let lock = OwnedMutexGuard::mutex(&saver).clone();
-        let sent = self.send_pending(saver, attempt.clone(), is_last).await.map(drop);
-        if is_last && sent.is_err() {
-            // The disk may have the only copy.
-            with_lock(lock.lock_owned().await, move |saver| saver.flush(&attempt)).await;
-        }
-        sent.map(|()| cut != Cut::Deferred)
-    }
-
-    /// Begins to follow a directory that was not just restored.
-    async fn track(&self, mut saver: Locked, attempt: Attempt) -> Result<Locked, SaveError> {
-        let (services, mut tree) = (self.context.facilities.clone(), Tree::default());
-        if let (Some(latest), true) = saver.base {
-            match RemoteSave::open_for(&services, self.id, latest, 0).await {
-                Ok((_, saved)) => tree = saved,
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => saver.base.1 = false,
-                Err(error) => {
-                    // The save may have been replaced, or be recorded as lost by the next attempt.
-                    saver.opened = None;
-                    return Err(SaveError::temporary(error_chain(&error)));
-                }
-            }
-        }
-        let Attempt { spec, parent, .. } = attempt;
-        let (tracked, mut saver) =
-            with_lock(saver, move |_| track(&services, &spec, &parent, tree, false)).await;
-        saver.tracked = Some(tracked.map_err(|error| SaveError::permanent(error.to_string()))?);
-        Ok(saver)
-    }
-
-    async fn send_pending(
-        &self,
-        mut saver: Locked,
-        attempt: Attempt,
-        is_last: bool,
-    ) -> Result<Locked, SaveError> {
-        let Some(pending) = &saver.pending else {
-            return Ok(saver);
-        };
-        let (after, is_full) = (saver.base.0.map(|latest| latest.version), !saver.base.1);
-        let age = || SaveAge {
-            content: pending.taken.elapsed(),
-            oldest_write: pending.oldest_write.elapsed(),
-        };
-        let header = SaveHeader {
-            placement: self.id,
-            epoch: attempt.marker.epoch,
-            link: SaveLink {
-                save: pending.save,
-                after,
-                is_full,
-                is_last,
-                is_blank: pending.is_blank,
-            },
-            batched: pending.batched,
-            missed: pending.missed,
-        };
-        match remote::send(
-            &self.context.facilities,
-            &pending.delta,
-            &pending.chunks,
-            header,
-            age,
-        )
-        .await
-        {
-            Ok(CallResponse::Saved(saved)) => {
-                self.checkpoint.set_latest(Some(saved));
-                Ok(
-                    with_lock(saver, move |saver| saver.confirm(saved, &attempt, is_last))
-                        .await
-                        .1,
-                )
-            }
-            Ok(CallResponse::Opened { .. }) => {
-                (saver.opened, saver.tracked, saver.pending) = (None, None, None);
-                Err(SaveError::temporary(
-                    "the latest checkpoint has changed, or is damaged".into(),
-                ))
-            }
-            // The user may make room by deleting some of the files in this delta.
-            Ok(CallResponse::Quota(why)) => {
-                let (largest, _) = with_lock(saver, Saver::abandon).await;
-                Err(SaveError::permanent(format!("{why}; {largest}")))
-            }
-            Ok(other) => Err(other.into()),
-            Err(error) => {
-                with_lock(saver, Saver::abandon).await;
-                Err(SaveError::permanent(unreadable(error)))
-            }
-        }
-    }
 }

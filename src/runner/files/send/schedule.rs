@@ -1,16 +1,27 @@
 //! Decides when the state directory of a placement is saved: as it changes, and after each exit. Reports saves that fail or lag.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, MissedTickBehavior, interval_at, sleep, timeout},
+};
 
-use super::{checkpoint, marker::Marker, retry::Retry};
+use super::{
+    SaveError,
+    retry::Retry,
+    saver::{Attempt, Saver},
+    sender::Sender,
+};
 use crate::{
-    agents::placement::{Actor, DesiredPlacement, TargetState},
+    agents::{
+        assignment::Assignment,
+        placement::{DesiredPlacement, TargetState},
+    },
     blocking,
-    model::{AgentState, CallResponse, text::NOT_SAVED},
+    files::{remote::PAUSES, status::SaveStatus, store::marker::Marker},
+    model::{AgentState, text::NOT_SAVED},
     process::shims::Shims,
-    saves::saver::Attempt,
 };
 
 /// The interval between checks for changes, and so between the saves of a program that keeps writing.
@@ -33,43 +44,15 @@ const LAST_SAVE_WITHIN: Duration = Duration::from_secs(120);
 /// How long a save may continue after the runner's shutdown has run out of time.
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Why a save failed.
-pub(crate) struct SaveError {
-    pub(super) reason: String,
-    pub(super) is_temporary: bool,
+/// Starts and retries the saves of one placement.
+pub(crate) struct Schedule {
+    pub assignment: Arc<Assignment>,
+    pub status: Arc<SaveStatus>,
+    pub saver: Arc<Mutex<Saver>>,
+    pub sender: Sender,
 }
 
-impl SaveError {
-    pub(crate) fn temporary(reason: String) -> Self {
-        Self {
-            reason,
-            is_temporary: true,
-        }
-    }
-
-    pub(crate) fn permanent(reason: String) -> Self {
-        Self {
-            reason,
-            is_temporary: false,
-        }
-    }
-}
-
-impl From<CallResponse> for SaveError {
-    fn from(response: CallResponse) -> Self {
-        match response {
-            CallResponse::Fenced(why) | CallResponse::Quota(why) => Self::permanent(why),
-            CallResponse::Failed(why) => Self::temporary(why),
-            CallResponse::NeedsArchive => Self::temporary(
-                "the cluster version is below 4: upgrade the managers, or run `quorate cluster finalize`"
-                    .into(),
-            ),
-            _ => Self::temporary("unexpected response from the manager".into()),
-        }
-    }
-}
-
-impl Actor {
+impl Schedule {
     /// Saves the directory while the processes below `shims` run. It returns only if there is no directory.
     pub(crate) async fn keep_saving(&self, order: DesiredPlacement, shims: Shims) {
         if !order.spec.has_saves() {
@@ -79,7 +62,7 @@ impl Actor {
         let mut ticks = interval_at(Instant::now() + TICK.mul_f64(rand::random()), TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retry = Retry::new(order.spec.is_sync());
-        let (mut saved, mut was_quiet, barrier) = (Instant::now(), false, self.checkpoint.barrier());
+        let (mut saved, mut was_quiet, barrier) = (Instant::now(), false, self.status.barrier());
         loop {
             let began = tokio::select! {
                 tick = ticks.tick() => tick,
@@ -89,7 +72,7 @@ impl Actor {
                     Instant::now()
                 }
             };
-            was_quiet = self.checkpoint.saver.lock().await.unsaved_since().is_none();
+            was_quiet = self.saver.lock().await.unsaved_since().is_none();
             if !self
                 .is_save_due(&order, &shims, began.saturating_duration_since(saved))
                 .await
@@ -118,58 +101,60 @@ impl Actor {
 
     /// Returns `None` at once if the directory is not watched.
     async fn await_write(&self) -> Option<()> {
-        let written = self.checkpoint.saver.lock().await.written()?;
+        let written = self.saver.lock().await.written()?;
         written.notified().await;
         sleep(SETTLE).await;
         Some(())
     }
 
     async fn is_save_due(&self, order: &DesiredPlacement, shims: &Shims, since_last: Duration) -> bool {
-        let mut saver = self.checkpoint.saver.lock().await;
+        let mut saver = self.saver.lock().await;
         let every = self
+            .assignment
             .orders
             .borrow()
             .spec
             .checkpoint
             .map_or(0, |policy| policy.every_seconds);
         let interval = Duration::from_secs(every.into());
-        self.checkpoint.set_note(saver.note());
+        self.status.set_note(saver.note());
         if saver
             .unsaved_since()
             .is_some_and(|since| since.elapsed() > interval + MAX_LAG)
         {
             self.report_lag();
         }
-        let is_due = self.checkpoint.barrier().is_awaited() || since_last >= interval && saver.is_due(shims);
+        let is_due = self.status.barrier().is_awaited() || since_last >= interval && saver.is_due(shims);
         if !is_due && saver.must_open() {
             // The next tick tries again, and so does a save, which reports the failure.
-            let _ = timeout(SAVED_WITHIN, self.open_directory(&mut saver, order)).await;
+            let _ = timeout(SAVED_WITHIN, self.sender.open_directory(&mut saver, order)).await;
         }
         is_due
     }
 
     /// Reports a long lag, unless its cause is reported already.
     fn report_lag(&self) {
-        if self.checkpoint.unsaved.borrow().is_none() {
+        if self.status.unsaved.borrow().is_none() {
             self.set_unsaved(Some(format!("{NOT_SAVED}{LAGGING}")));
         }
     }
 
     fn set_unsaved(&self, unsaved: Option<String>) {
-        if *self.checkpoint.unsaved.borrow() != unsaved {
+        if *self.status.unsaved.borrow() != unsaved {
             if let Some(reason) = &unsaved {
-                tracing::warn!(replica = %self.replica, "{reason}");
+                tracing::warn!(replica = %self.assignment.replica, "{reason}");
             }
-            self.checkpoint.unsaved.send_replace(unsaved);
+            self.status.unsaved.send_replace(unsaved);
         }
     }
 
     /// Tries once to save the directory after its process has exited. If that fails, the next process here still finds it.
     pub(crate) async fn save_after_exit(&self, order: &DesiredPlacement) {
-        let is_leaving = self.orders.borrow().want == TargetState::Leave;
+        let is_leaving = self.assignment.orders.borrow().want == TargetState::Leave;
         if order.spec.has_saves() && !is_leaving {
             // A rollout must not count the replica as running during a long save.
-            self.report_step(order, AgentState::Stopping, "saving its state directory".into());
+            self.assignment
+                .report_step(order, AgentState::Stopping, "saving its state directory".into());
             let _ = self.save_last(order).await;
         }
     }
@@ -177,14 +162,14 @@ impl Actor {
     /// Saves the directory of a process that has exited, unless the runner has to exit first.
     async fn save_last(&self, order: &DesiredPlacement) -> Result<(), SaveError> {
         let deadline = async {
-            self.context.hurry.cancelled().await;
+            self.assignment.context.hurry.cancelled().await;
             sleep(AFTER_DEADLINE).await;
         };
         tokio::select! {
             saved = self.save(order, None) => saved.map(drop),
             () = deadline => {
                 let reason = format!("{NOT_SAVED}the runner is shutting down");
-                tracing::warn!(replica = %self.replica, "{reason}");
+                tracing::warn!(replica = %self.assignment.replica, "{reason}");
                 Err(SaveError { reason, is_temporary: false })
             }
         }
@@ -216,16 +201,16 @@ impl Actor {
         if !order.spec.has_saves() {
             return Ok(());
         }
-        let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
+        let (began, mut pauses) = (Instant::now(), PAUSES);
         loop {
             let Err(failure) = self.save_last(order).await else {
                 return Ok(());
             };
-            let is_leaving = self.orders.borrow().want == TargetState::Leave;
+            let is_leaving = self.assignment.orders.borrow().want == TargetState::Leave;
             if !failure.is_temporary || is_leaving || began.elapsed() >= limit {
                 return Err(failure.reason);
             }
-            self.report(
+            self.assignment.report(
                 order,
                 AgentState::Stopping,
                 format!("{}; trying again", failure.reason),
@@ -237,12 +222,12 @@ impl Actor {
 
     /// Saves the directory if it has changed. `shims` is `None` after an exit. Returns false if the save has to wait for a pause.
     async fn save(&self, order: &DesiredPlacement, shims: Option<&Shims>) -> Result<bool, SaveError> {
-        let (began, mut pauses) = (Instant::now(), checkpoint::PAUSES);
+        let (began, mut pauses) = (Instant::now(), PAUSES);
         loop {
             let attempted = Instant::now();
             let result = Box::pin(self.try_save(order, shims.cloned())).await;
             if let Err(failure) = &result {
-                self.checkpoint
+                self.status
                     .barrier()
                     .record_failure(attempted, &failure.reason, failure.is_temporary);
             }
@@ -265,8 +250,10 @@ impl Actor {
     }
 
     async fn try_save(&self, order: &DesiredPlacement, shims: Option<Shims>) -> Result<bool, SaveError> {
-        let mut saver = self.checkpoint.saver.clone().lock_owned().await;
-        let (store, home, replica) = (self.context.facilities.state.clone(), self.home(), self.replica);
+        let mut saver = self.saver.clone().lock_owned().await;
+        let store = self.assignment.context.facilities.state.clone();
+        let home = self.assignment.home();
+        let replica = self.assignment.replica;
         let (marker, parent) = blocking(move || {
             let parent = store.parent(&home, replica);
             (Marker::try_read(&parent), parent)
@@ -275,23 +262,24 @@ impl Actor {
         let marker =
             marker.map_err(|error| SaveError::permanent(format!("cannot read its marker: {error}")))?;
         // A directory of another epoch has not been taken over yet, and may be superseded.
-        let Some(marker) = marker.filter(|old| old.dirty && old.epoch == order.epoch && self.is_intact(old))
+        let Some(marker) =
+            marker.filter(|old| old.dirty && old.epoch == order.epoch && self.status.is_intact(old))
         else {
             return Ok(true);
         };
         if saver.must_open() {
-            self.open_directory(&mut saver, order).await?;
+            self.sender.open_directory(&mut saver, order).await?;
         }
-        let (barrier, is_last) = (self.checkpoint.barrier(), shims.is_none());
+        let (barrier, is_last) = (self.status.barrier(), shims.is_none());
         let attempt = Attempt {
             is_awaited: barrier.is_awaited(),
             parent,
             marker,
             shims,
             spec: order.spec.clone(),
-            should_flush: self.keeps_through_reboots(),
+            should_flush: self.status.keeps_through_reboots(),
         };
-        let (began, is_saved) = (Instant::now(), self.save_changes(saver, attempt).await?);
+        let (began, is_saved) = (Instant::now(), self.sender.save_changes(saver, attempt).await?);
         if is_saved {
             barrier.record_save(began, is_last);
         }

@@ -11,13 +11,14 @@ use std::{fs, io, os::unix::fs::FileExt, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::flush::sync_dir;
 use crate::{
+    agents::{assignment::Assignment, placement::DesiredPlacement},
+    files::disk::flush::sync_dir,
     machine::boot_id,
     model::{BlobId, Checkpoint, ContainerId, Name, ReplicaId, Revision},
 };
 
-pub(super) const FILE: &str = "state.json";
+pub(crate) const FILE: &str = "state.json";
 
 /// Amends the marker with the latest incremental save. It is one sector, overwritten in place: that is atomic, and takes one sync
 /// where replacing the marker takes two.
@@ -64,6 +65,22 @@ pub(crate) struct Origin {
 }
 
 impl Marker {
+    /// The marker of a directory that a process of this order may change.
+    pub(crate) fn new(assignment: &Assignment, order: &DesiredPlacement, base: Option<Revision>) -> Self {
+        Self {
+            boot: boot_id(),
+            epoch: order.epoch,
+            base,
+            dirty: true,
+            origin: Some(Origin {
+                container: assignment.context.container,
+                replica: assignment.replica,
+                agent: order.spec.name.clone(),
+            }),
+            ..Self::default()
+        }
+    }
+
     /// The marker, if there is one. One that cannot be read stands for a directory with unsaved changes of unknown origin.
     pub(crate) fn read(parent: &Path) -> Option<Self> {
         Self::try_read(parent).unwrap_or_else(|_| {
@@ -74,7 +91,7 @@ impl Marker {
         })
     }
 
-    pub(super) fn try_read(parent: &Path) -> io::Result<Option<Self>> {
+    pub(crate) fn try_read(parent: &Path) -> io::Result<Option<Self>> {
         let mut marker: Self = match fs::read(parent.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => serde_json::from_slice(&read?)?,
@@ -184,7 +201,7 @@ impl Marker {
     }
 
     /// Records the result of a flush. A failure stops neither a start nor a save, which matters most when the disk is failing.
-    pub(super) fn record_flush(&mut self, parent: &Path, flushed: io::Result<()>) {
+    pub(crate) fn record_flush(&mut self, parent: &Path, flushed: io::Result<()>) {
         if let Err(error) = flushed {
             tracing::warn!(dir = %parent.display(), %error, "cannot sync a state directory; after a reboot, its replica will start from its last save");
             self.flush_failed = true;
@@ -206,7 +223,7 @@ impl Marker {
     }
 
     /// Whether the directory on the disk is known to be at least as new as the latest checkpoint.
-    pub(super) fn disk_has(&self, latest: Option<Checkpoint>) -> bool {
+    pub(crate) fn disk_has(&self, latest: Option<Checkpoint>) -> bool {
         self.synced
             && latest.is_none_or(|latest| {
                 Some(latest.version) <= self.base || self.unconfirmed.contains(&latest.blob.id.to_string())

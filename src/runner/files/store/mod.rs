@@ -8,6 +8,8 @@
 //!
 //! A directory with unsaved changes is deleted only after its agent has been. All functions block.
 
+pub(crate) mod marker;
+
 use std::{
     fs::{self, DirBuilder, Permissions},
     io,
@@ -16,18 +18,18 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use super::{
-    flush::sync_dir,
-    marker::{self, Marker},
-};
+use self::marker::Marker;
 use crate::{
     agents::{dirs::passable, removal},
-    kept::{FILES, layout::has_own_files},
+    files::{
+        disk::{DIR, entries, flush::sync_dir, ignore_absent},
+        kept::{FILES, written::has_own_files},
+    },
     model::{DirectoryStatus, ReplicaId},
 };
 
-/// The state directory itself, in its parent.
-pub(crate) const DIR: &str = "state";
+/// The file that `QUORATE_CHECKPOINT` names, in a placement's home.
+pub(crate) const CHECKPOINT_FILE: &str = "checkpoint";
 
 const OWNER: &str = "owner";
 const CLAIM: &str = "replica";
@@ -64,7 +66,7 @@ impl StateStore {
     }
 
     /// The parent of a placement's state directory. A runner before version 0.3 used the placement's home.
-    pub(super) fn parent(&self, home: &Path, replica: ReplicaId) -> PathBuf {
+    pub(crate) fn parent(&self, home: &Path, replica: ReplicaId) -> PathBuf {
         if home.join(marker::FILE).exists() {
             home.to_owned()
         } else {
@@ -73,7 +75,7 @@ impl StateStore {
     }
 
     /// Whether the placement with this home has a state directory.
-    pub(super) fn is_used_by(home: &Path) -> bool {
+    pub(crate) fn is_used_by(home: &Path) -> bool {
         home.join(CLAIM).exists() || home.join(marker::FILE).exists()
     }
 
@@ -178,14 +180,14 @@ impl StateStore {
     }
 
     /// The unsaved directories that no placement uses, including those that are set aside.
-    pub(super) fn unused(&self) -> Vec<(PathBuf, Marker)> {
+    pub(crate) fn unused(&self) -> Vec<(PathBuf, Marker)> {
         let all = entries(&self.replicas).chain(entries(&self.aside));
         all.filter_map(|entry| Some((entry.clone(), unused_marker(&entry)?)))
             .collect()
     }
 
     /// Acts on the managers' response about an unused directory, unless a placement has claimed it meanwhile.
-    pub(super) fn settle(&self, entry: &Path, marker: &Marker, status: DirectoryStatus) -> io::Result<()> {
+    pub(crate) fn settle(&self, entry: &Path, marker: &Marker, status: DirectoryStatus) -> io::Result<()> {
         let lock = self.lock();
         if unused_marker(entry).as_ref() != Some(marker) {
             return Ok(());
@@ -208,26 +210,11 @@ fn close(entry: &Path) -> io::Result<()> {
     fs::set_permissions(entry, Permissions::from_mode(0o700))
 }
 
-pub(crate) fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-}
-
 fn file_name(path: &Path) -> String {
     path.file_name()
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned()
-}
-
-pub(crate) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 #[cfg(test)]

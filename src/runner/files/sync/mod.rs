@@ -26,7 +26,7 @@ use tokio::{
 };
 use tokio_util::{either::Either, task::AbortOnDropHandle};
 
-pub(super) use self::{barrier::Barrier, held::Held};
+pub(crate) use self::{barrier::Barrier, held::Held};
 use crate::{
     http::splice,
     model::{
@@ -53,7 +53,7 @@ fn is_output(call: &HubCall) -> bool {
 }
 
 /// The target of a stream that carries a process's output. Only these streams reach the proxy, which holds all that it reads.
-pub(super) fn output_of(service: StreamService) -> Option<(ProxyTarget, Via)> {
+pub(crate) fn output_of(service: StreamService) -> Option<(ProxyTarget, Via)> {
     match service {
         StreamService::Proxy(target) => Some((target, Via::Api)),
         StreamService::Call(target) => Some((target, Via::Agent)),
@@ -65,21 +65,21 @@ pub(super) fn output_of(service: StreamService) -> Option<(ProxyTarget, Via)> {
 }
 
 /// Whether an exit code may be reported only after the save that follows the exit. A failure promises nothing about the files.
-pub(super) fn holds_result(spec: &AgentSpec, code: Option<u8>) -> bool {
+pub(crate) fn holds_result(spec: &AgentSpec, code: Option<u8>) -> bool {
     spec.is_sync() && spec.is_job() && code == Some(0) && !planted!(EarlyOutput)
 }
 
 /// The gate of one process. The default lets everything pass.
 #[derive(Clone, Default)]
-pub(super) struct Gate(Option<Arc<Barrier>>);
+pub(crate) struct Gate(Option<Arc<Barrier>>);
 
 impl Gate {
-    pub(super) fn new(spec: &AgentSpec, barrier: Arc<Barrier>) -> Self {
+    pub(crate) fn new(spec: &AgentSpec, barrier: Arc<Barrier>) -> Self {
         Self((spec.is_sync() && !planted!(EarlyOutput)).then_some(barrier))
     }
 
     /// Waits until all writes so far are saved. After an error the output must be dropped.
-    pub(super) async fn pass(&self) -> Result<(), HubError> {
+    pub(crate) async fn pass(&self) -> Result<(), HubError> {
         let Some(barrier) = &self.0 else {
             return Ok(());
         };
@@ -90,7 +90,7 @@ impl Gate {
         })
     }
 
-    pub(super) async fn before_hub_call(&self, call: &HubCall) -> Result<(), HubError> {
+    pub(crate) async fn before_hub_call(&self, call: &HubCall) -> Result<(), HubError> {
         if self.0.is_some() && is_output(call) {
             self.pass().await?;
         }
@@ -98,7 +98,7 @@ impl Gate {
     }
 
     /// Holds what is read from a connection to the process.
-    pub(super) fn hold<S: AsyncRead + AsyncWrite>(&self, connection: S) -> Either<S, Held<S>> {
+    pub(crate) fn hold<S: AsyncRead + AsyncWrite>(&self, connection: S) -> Either<S, Held<S>> {
         match &self.0 {
             None => Either::Left(connection),
             Some(barrier) => Either::Right(Held::new(connection, barrier.clone())),
@@ -106,7 +106,7 @@ impl Gate {
     }
 
     /// Holds what the process writes to another agent. The connection works until the returned task is dropped.
-    pub(super) fn hold_request(
+    pub(crate) fn hold_request(
         &self,
         stream: Stream,
     ) -> (Either<Stream, DuplexStream>, Option<AbortOnDropHandle<()>>) {

@@ -162,7 +162,7 @@ fn a_file_that_keeps_moving_is_not_taken_for_no_change() {
     program.ask("");
     // While the unchanged `a` is read again, the file leaves all names that have had an event.
     drop(File::options().write(true).open(replica.path("a")).unwrap());
-    replica.tracker.urgency = super::super::cut::Urgency::HoldsOutput;
+    replica.tracker.urgency = crate::files::cut::Urgency::HoldsOutput;
     replica.save();
     assert_eq!(contents(&replica.restore()).len(), 2);
 }

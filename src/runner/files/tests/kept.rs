@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    kept::{
+    files::{
+        kept::{scope::Scope, volumes::Volume, written::has_own_files},
         layout::{self, Layout},
-        scope::Scope,
-        volumes::Volume,
     },
     model::{AgentSpec, BundleId, Mount, MountKind},
     save_format::{self, Entry},
@@ -129,9 +128,9 @@ impl Project {
 fn a_deploy_replaces_the_code_and_keeps_writes_and_deletions() {
     for mut project in Project::both(json!({}), &[]) {
         project.deploy("app=1 data=0 first-run=1 old/lib=1 pages/a=1 pages/b=1 untracked=0");
-        assert!(!layout::has_own_files(project.replica.home.path()));
+        assert!(!has_own_files(project.replica.home.path()));
         project.write("data=9 first-run= pages= media/up=9 untracked=9 old/__pycache__/lib=1");
-        assert!(layout::has_own_files(project.replica.home.path()));
+        assert!(has_own_files(project.replica.home.path()));
         let next = "app=2 data=0 first-run=1 pages/a=1 pages/b=2";
         for _ in 0..2 {
             assert_eq!(

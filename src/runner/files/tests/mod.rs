@@ -22,12 +22,12 @@ use nix::{
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use super::{
-    cut::{Cut, Tracker},
-    watch::Watcher,
-};
 use crate::{
     archive::{self, Kind},
+    files::{
+        changes::watch::Watcher,
+        cut::{Cut, Tracker},
+    },
     model::{
         digest,
         save::{Segment, SegmentRead},

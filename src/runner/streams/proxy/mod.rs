@@ -34,6 +34,7 @@ use crate::{
         activity::{ActivityMeter, InFlight},
         inputs::InputFiles,
     },
+    files::sync::{Gate, Held},
     http::{
         Body, Problem, Request, Response,
         path::name_in,
@@ -46,7 +47,6 @@ use crate::{
         GATEWAY_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall,
         ProxyError, ProxyPeer, ProxyTarget, Revision, RunnerCall,
     },
-    sync::{Gate, Held},
     wire::{self, WireError, streams::Stream},
 };
 

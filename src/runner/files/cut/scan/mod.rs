@@ -3,7 +3,7 @@
 //! The program may change the directory meanwhile. That never fails a scan: it raises events, and the next scan corrects the draft.
 //! Sockets, pipes and devices are left out, and each name of a hard link is a file of its own.
 
-pub(crate) mod files;
+mod blocks;
 mod regular;
 
 use std::{
@@ -20,45 +20,29 @@ use rustix::{
     io::Errno,
 };
 
-use self::files::Stamp;
-use super::{draft::Draft, watch::Subscription};
+use super::draft::Draft;
 use crate::{
     archive::{DIRECTORY_MODES, MAX_PATH_BYTES},
-    checkpoints::flush::Flush,
-    kept::{
-        index::DELETED,
-        scope::{CACHE_TAG, Scope},
+    files::{
+        changes::{Check, watch::Subscription},
+        disk::{
+            flush::Flush,
+            nofollow::{self, Stamp},
+        },
+        kept::{
+            index::DELETED,
+            scope::{CACHE_TAG, Scope},
+        },
     },
     save_format::{Entry, Owner},
 };
 
 /// The deepest nesting of directories. Each level holds an open file.
-pub(super) const MAX_DEPTH: usize = 100;
-
-/// How thoroughly a dirty path is compared with the draft. All but `Mode` include everything below the path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Check {
-    /// Only a directory's own permissions.
-    Mode,
-    /// The files have just been restored from the draft's tree, and no process has seen them.
-    Restored,
-    /// A file is read if its stamp has changed.
-    Stamp,
-    /// As `Content`, but no change is expected.
-    Audit,
-    /// Every file is read.
-    Content,
-}
-
-impl Check {
-    pub(super) fn raise(self, other: &mut Self) {
-        *other = self.max(*other);
-    }
-}
+pub(crate) const MAX_DEPTH: usize = 100;
 
 /// Why a directory cannot be saved.
 #[derive(Debug)]
-pub(super) enum ScanError {
+pub(crate) enum ScanError {
     /// It exceeds a limit on its size.
     TooLarge,
     Other(String),
@@ -85,7 +69,7 @@ struct Seen {
 }
 
 /// A state directory, and what is known of its entries.
-pub(super) struct Scanner {
+pub(crate) struct Scanner {
     pub root: PathBuf,
     pub scope: Scope,
     pub draft: Draft,
@@ -106,7 +90,7 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
-    pub(super) fn new(root: PathBuf, scope: Scope, draft: Draft, watch: Subscription) -> Self {
+    pub(crate) fn new(root: PathBuf, scope: Scope, draft: Draft, watch: Subscription) -> Self {
         Self {
             root,
             scope,
@@ -123,31 +107,31 @@ impl Scanner {
         }
     }
 
-    pub(super) fn mark(&mut self, path: Arc<Path>, check: Check) {
+    pub(crate) fn mark(&mut self, path: Arc<Path>, check: Check) {
         check.raise(self.dirty.entry(path).or_insert(check));
     }
 
-    pub(super) fn mark_all(&mut self, check: Check) {
+    pub(crate) fn mark_all(&mut self, check: Check) {
         self.mark(Path::new("").into(), check);
     }
 
     /// Marks all names of a file, and returns whether the draft has any.
-    pub(super) fn mark_inode(&mut self, inode: u64, check: Check) -> bool {
+    pub(crate) fn mark_inode(&mut self, inode: u64, check: Check) -> bool {
         let names = self.names_of(inode);
         names.iter().for_each(|path| self.mark(path.clone(), check));
         !names.is_empty()
     }
 
     /// Marks a file if its stamp has changed since it was read.
-    pub(super) fn mark_if_changed(&mut self, inode: u64) {
+    pub(crate) fn mark_if_changed(&mut self, inode: u64) {
         for path in self.names_of(inode) {
             let stamp = || {
                 let parent = self
                     .scope
-                    .open_parent(&files::open_root(&self.root).ok()?, &path)
+                    .open_parent(&nofollow::open_root(&self.root).ok()?, &path)
                     .ok()??;
                 let name = path.file_name()?;
-                Some(Stamp::of(&files::stat(&parent, name).ok()??.1))
+                Some(Stamp::of(&nofollow::stat(&parent, name).ok()??.1))
             };
             if stamp() != self.seen.get(&path).map(|seen| seen.stamp) {
                 self.mark(path, Check::Content);
@@ -162,12 +146,12 @@ impl Scanner {
             .collect()
     }
 
-    pub(super) fn is_dirty(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
     /// The last known size of the dirty files.
-    pub(super) fn dirty_bytes(&self) -> u64 {
+    pub(crate) fn dirty_bytes(&self) -> u64 {
         self.dirty
             .keys()
             .filter_map(|path| self.draft.tree().get(path))
@@ -176,7 +160,7 @@ impl Scanner {
     }
 
     /// Drops the draft's changes, so that the next scan reads them again.
-    pub(super) fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         for path in self.draft.discard() {
             self.forget(&path);
             if self.draft.tree().get(&path).is_none() {
@@ -187,8 +171,8 @@ impl Scanner {
     }
 
     /// Brings the dirty paths up to date, and returns the number of bytes that it read.
-    pub(super) fn scan(&mut self) -> Result<u64, ScanError> {
-        let root = files::open_root(&self.root).map_err(failed(Path::new("")))?;
+    pub(crate) fn scan(&mut self) -> Result<u64, ScanError> {
+        let root = nofollow::open_root(&self.root).map_err(failed(Path::new("")))?;
         (self.scan, self.bytes_read) = (self.scan + 1, 0);
         // No watched parent reports a change of their owners or permissions.
         for name in Vec::<Arc<Path>>::from_iter(self.scope.places().map(|(name, _)| name.into())) {
@@ -219,7 +203,7 @@ impl Scanner {
             }
             Some(parent) if has_parent => {
                 self.visit(&parent, path, check)?;
-                files::await_renames(&parent).map_err(failed(path))?;
+                nofollow::await_renames(&parent).map_err(failed(path))?;
             }
             // The parent has been moved or removed, and its event may not be queued yet.
             None if has_parent => self.mark(above.into(), Check::Content),
@@ -244,12 +228,12 @@ impl Scanner {
         for name in &names {
             self.visit(dir, &path.join(name).into(), check)?;
         }
-        files::await_renames(dir).map_err(failed(path))
+        nofollow::await_renames(dir).map_err(failed(path))
     }
 
     fn visit(&mut self, parent: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
         let name = &self.scope.locate(path);
-        let found = files::stat(parent, name).map_err(failed(path))?;
+        let found = nofollow::stat(parent, name).map_err(failed(path))?;
         let entry = match found {
             _ if self
                 .scope
@@ -258,7 +242,7 @@ impl Scanner {
                 None
             }
             Some((FileType::Directory, _)) => return self.visit_directory(parent, name, path, check),
-            Some((FileType::RegularFile, stat)) if !files::is_sqlite_index(parent, name) => {
+            Some((FileType::RegularFile, stat)) if !nofollow::is_sqlite_index(parent, name) => {
                 return self.visit_file(parent, name, path, &stat, check);
             }
             Some((FileType::Symlink, stat))
@@ -300,7 +284,7 @@ impl Scanner {
         path: &Arc<Path>,
         check: Check,
     ) -> Result<(), ScanError> {
-        let opened = files::open(parent, name, FileType::Directory).map_err(failed(path))?;
+        let opened = nofollow::open(parent, name, FileType::Directory).map_err(failed(path))?;
         let Some((dir, stat)) = opened.filter(|(dir, _)| !self.scope.is_cache(dir, path)) else {
             return self.set(parent, path, None);
         };

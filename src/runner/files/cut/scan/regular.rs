@@ -4,12 +4,12 @@ use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc
 
 use rustix::fs::{FileType, Stat};
 
-use super::{
-    Check, ScanError, Scanner, Seen, failed,
-    files::{self, Stamp},
-    refused,
-};
+use super::{ScanError, Scanner, Seen, blocks::read_blocks, failed, refused};
 use crate::{
+    files::{
+        changes::Check,
+        disk::nofollow::{self, Stamp},
+    },
     model::save::MAX_SAVE_BYTES,
     save_format::{self, Entry},
 };
@@ -92,7 +92,7 @@ impl Scanner {
         path: &Arc<Path>,
         check: Check,
     ) -> Result<Option<Entry>, ScanError> {
-        let Some((file, stat)) = files::open(parent, name, FileType::RegularFile).map_err(failed(path))?
+        let Some((file, stat)) = nofollow::open(parent, name, FileType::RegularFile).map_err(failed(path))?
         else {
             return Ok(None);
         };
@@ -110,7 +110,7 @@ impl Scanner {
             .get(path)
             .map(|entry| entry.blocks().to_vec())
             .unwrap_or_default();
-        let (blocks, size) = files::read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
+        let (blocks, size) = read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
         self.bytes_read += size;
 
         let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);

@@ -1,0 +1,74 @@
+//! The identity of a placement, the orders that it receives, and the reports that it sends.
+
+use std::path::PathBuf;
+
+use tokio::sync::watch;
+
+use super::{context::AgentContext, placement::DesiredPlacement};
+use crate::model::{AgentState, PlacementId, ReplicaId, session::PlacementReport};
+
+/// What the task of a placement shares with the types that manage its files.
+pub(crate) struct Assignment {
+    pub id: PlacementId,
+    pub replica: ReplicaId,
+    pub orders: watch::Receiver<DesiredPlacement>,
+    pub context: AgentContext,
+}
+
+impl Assignment {
+    /// The placement's own directory.
+    pub(crate) fn home(&self) -> PathBuf {
+        self.context.facilities.dirs.home(self.id)
+    }
+
+    /// Waits until a process of `order` must stop: another order replaces it, or the channel of orders closes.
+    pub(crate) async fn dismissed(&self, order: &DesiredPlacement) {
+        // An error says that the sender is gone.
+        let _ = self
+            .orders
+            .clone()
+            .wait_for(|latest| !latest.continues(order))
+            .await;
+    }
+
+    /// Reports a state with the number of restarts that was last reported.
+    pub(crate) fn report_step(&self, order: &DesiredPlacement, state: AgentState, reason: String) {
+        let restarts = self
+            .context
+            .reports
+            .latest()
+            .get(&self.id)
+            .map_or(0, |report| report.restarts);
+        self.report(order, state, reason, restarts);
+    }
+
+    pub(crate) fn report(&self, order: &DesiredPlacement, state: AgentState, reason: String, restarts: u32) {
+        let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
+        tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, %reason, "reporting a replica's state");
+        self.context
+            .reports
+            .put(self.observed(order, state, reason, restarts));
+    }
+
+    pub(crate) fn observed(
+        &self,
+        order: &DesiredPlacement,
+        state: AgentState,
+        reason: String,
+        restarts: u32,
+    ) -> PlacementReport {
+        PlacementReport {
+            placement: self.id,
+            replica: self.replica,
+            epoch: order.epoch,
+            // A cluster that was recovered may know only an earlier one.
+            generation: order.generation.min(self.orders.borrow().generation),
+            state,
+            exit_code: None,
+            reason,
+            restarts,
+            // Counted where it is put.
+            number: 0,
+        }
+    }
+}

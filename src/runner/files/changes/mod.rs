@@ -1,0 +1,25 @@
+//! Finds the files that may have changed: [`watch`] collects inotify's events, and [`usage`] finds the writes that raise none.
+
+pub(crate) mod usage;
+pub(crate) mod watch;
+
+/// How thoroughly a dirty path is compared with the draft. All but `Mode` include everything below the path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Check {
+    /// Only a directory's own permissions.
+    Mode,
+    /// The files have just been restored from the draft's tree, and no process has seen them.
+    Restored,
+    /// A file is read if its stamp has changed.
+    Stamp,
+    /// As `Content`, but no change is expected.
+    Audit,
+    /// Every file is read.
+    Content,
+}
+
+impl Check {
+    pub(crate) fn raise(self, other: &mut Self) {
+        *other = self.max(*other);
+    }
+}
