@@ -75,10 +75,6 @@ async fn child_appender() {
     };
     store.save_vote(&vote).await.unwrap();
     println!("vote {term}");
-    // The first rounds use sled alone, as a cluster does until its upgrade is finalized.
-    if term > ROUNDS / 4 {
-        store.enable_journal();
-    }
     let mut next = store
         .get_log_state()
         .await

@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     command::{Command, IdempotencyKey, Principal, Proposal, Reply},
-    model::{ManagerId, Member, PeerInfo, Revision, Tables, Timestamp},
+    model::{ManagerId, Member, PeerInfo, Revision, Tables, Timestamp, Versions},
     peers::MAX_FRAME_BYTES,
     state::State,
 };
@@ -107,7 +107,7 @@ pub struct ManagerStatus {
     pub healthy: bool,
     /// The log index it is known to hold; its own applied revision for this manager.
     pub applied: Option<Revision>,
-    /// The last version that it speaks, as it said itself; see [`Versions::of_managers`](crate::model::Versions::of_managers).
+    /// The last version that it speaks, as it said itself; see [`Versions::of_managers`].
     pub version: Option<u16>,
     /// How many milliseconds its wall clock is ahead of most managers'; negative where it is behind.
     pub clock_ahead: Option<i64>,
@@ -168,6 +168,8 @@ pub(super) struct Shared {
     pub reads: mpsc::Sender<ReadWaiter>,
     pub membership: mpsc::Sender<MembershipCall>,
     pub confirmations: mpsc::Sender<ReadWaiter>,
+    /// Held during [`Consensus::raise_to_floor`], so that concurrent proposals add only one `Finalize`.
+    pub raising: tokio::sync::Mutex<()>,
 }
 
 impl Shared {
@@ -237,6 +239,16 @@ impl Consensus {
         command: Command,
     ) -> Result<Reply, ProposeError> {
         self.check_finalized(command.since()).await?;
+        self.submit(by, key, command).await
+    }
+
+    /// Like [`Self::propose`], at any cluster version.
+    pub(crate) async fn submit(
+        &self,
+        by: Principal,
+        key: Option<IdempotencyKey>,
+        command: Command,
+    ) -> Result<Reply, ProposeError> {
         let (answer, wait) = oneshot::channel();
         let proposal = Proposal {
             at: Timestamp::default(), // stamped by the leader
@@ -284,9 +296,13 @@ impl Consensus {
         }
     }
 
-    /// That the cluster version is at least `since`.
+    /// Checks that the cluster version is at least `since`. A cluster below the floor is finalized first.
     async fn check_finalized(&self, since: u16) -> Result<(), ProposeError> {
         if since <= self.objects().cluster_version() {
+            return Ok(());
+        }
+        Box::pin(self.raise_to_floor()).await?;
+        if since <= Versions::FLOOR {
             return Ok(());
         }
         // This manager may be a moment behind.

@@ -37,9 +37,7 @@ use crate::{
     machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
-        error_chain,
-        session::{ATTEMPTS_VERSION, PlacementReport},
-        text::sanitize,
+        error_chain, session::PlacementReport, text::sanitize,
     },
     security::files::{self, Access},
 };
@@ -233,7 +231,7 @@ impl Actor {
     pub(super) async fn attempt_counted(&self, order: &DesiredPlacement, restarts: u32) {
         let (uplink, placement, mut poll) = (&self.context.facilities.uplink, self.id, POLL);
         let counted = async {
-            while uplink.protocol() >= ATTEMPTS_VERSION {
+            while uplink.has_had_session() {
                 let call = RunnerCall::CheckAttempt { placement, restarts };
                 if let Ok(Some(CallResponse::Recorded)) = timeout(REQUEST, submit(uplink, &call)).await {
                     break;

@@ -107,6 +107,7 @@ impl Old {
 
     fn assert_whole(&self, state: &State) {
         state.check().unwrap();
+        assert_eq!(state.cluster_version(), 4);
         assert_eq!(json!(state.cluster_id()), self.expected["status"]["cluster_id"]);
         assert!(state.revision() > self.expected["status"]["revision"].as_u64().unwrap());
         assert!(state.term() > self.expected["status"]["term"].as_u64().unwrap());

@@ -150,7 +150,7 @@ fn has_new_issuer(state: &state::State, name: &Name, spec: &SsoRuleSpec) -> bool
 
 /// No issuer is contacted for a command that will be rejected. It is still proposed, because it may repeat an accepted request.
 fn would_succeed(state: &state::State, command: &SsoCommand) -> bool {
-    state.is_v3() && state.clone().simulate(&Command::Sso(command.clone())).is_ok()
+    state.clone().simulate(&Command::Sso(command.clone())).is_ok()
 }
 
 /// Delete a rule for single sign-on

@@ -66,7 +66,7 @@ pub(super) async fn with_digest(
         (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(upload));
     } else if let Some(given) = given.filter(|given| known.is_some_and(|one| has_had(one, &image, given))) {
         spec.image_digest = Some(given);
-    } else if state.is_v3() && !image.contains('@') {
+    } else if !image.contains('@') {
         let previous = same.and_then(|agent| agent.spec.image_digest.clone());
         // A generation without a digest runs the image that its pool has resolved.
         let current = previous.clone().or_else(|| {

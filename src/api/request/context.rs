@@ -286,7 +286,6 @@ impl RequestContext {
         } = self.caller.clone();
         let from = self.parts.extensions.get::<PeerAddress>();
         let from = from.map(|PeerAddress(address)| *address);
-        // Managers before cluster version 3 cannot decode `Member`.
         if scope.is_cluster() && identity.is_none() {
             return Principal::Token { id, name, from };
         }

@@ -37,7 +37,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// Get an agent's CPU time and memory
 ///
 /// Measures the first 16 replicas that are placed in ready containers. A replica is omitted if it has no process, or if its runner
-/// is older than 0.3 or does not respond within 3 seconds. The list is empty until the cluster is finalized at version 3.
+/// does not respond within 3 seconds.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/usage", tag = "agents",
     operation_id = "agents.usage",
     params(("name" = Name, Path, description = "name or id"), Fresh),
@@ -54,10 +54,7 @@ pub(crate) async fn usage(State(app): State<App>, request: Request) -> Result<Re
         .filter_map(|id| state.active(id))
         .filter(|placement| {
             let container = state.container(placement.container);
-            state.is_v3()
-                && container.is_some_and(|one| {
-                    one.state == ContainerState::Ready && one.capabilities.is_0_3_or_later()
-                })
+            container.is_some_and(|one| one.state == ContainerState::Ready)
         });
     let measurements: Vec<_> = placements
         .take(MAX_REPLICAS)

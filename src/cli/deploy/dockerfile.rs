@@ -143,12 +143,9 @@ impl Plan {
 
 /// Checks that uploads are allowed, which the managers do only after the build and the upload. Returns the architecture to build for.
 async fn check_policy(client: &Client) -> Result<Option<String>, CliError> {
-    let (policy, architecture) = match client.image_policy().await {
-        Err(error) if error.status() == Some(404) => (None, None),
-        found => found.map(|view| (view.policy, view.architecture))?,
-    };
-    if policy.is_some_and(|policy| !policy.uploads.is_none()) {
-        return Ok(architecture);
+    let images = client.image_policy().await?;
+    if images.policy.is_some_and(|policy| !policy.uploads.is_none()) {
+        return Ok(images.architecture);
     }
     Err(CliError::local(
         "the project is built from its Dockerfile, but the cluster does not allow uploaded images",

@@ -31,7 +31,7 @@ impl Inventory for Client {
 
     async fn architecture(&self) -> Result<Option<String>, ClientError> {
         match self.image_policy().await {
-            Err(error) if matches!(error.status(), Some(403 | 404)) => Ok(None),
+            Err(error) if error.status() == Some(403) => Ok(None),
             found => Ok(found?.architecture),
         }
     }

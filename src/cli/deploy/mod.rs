@@ -240,10 +240,8 @@ impl Deployment<'_> {
         source: &str,
     ) -> Result<(Plan, Code), CliError> {
         let python = PythonProject::detect(sources.dir, sources.location.script.as_deref())?;
-        let status = self.lookup(self.context.client.cluster_status()).await?;
         let overrides = Overrides {
             options: self.args.options(),
-            is_v3: status.is_none_or(|status| status.version >= 3),
             source: Some(source),
         };
         let mut drafts = specs::drafts(project, sources, python.as_ref(), &overrides)?;
@@ -270,7 +268,7 @@ impl Deployment<'_> {
                 draft.depend_on(&dependencies)?;
                 archive = dependencies.archive;
             }
-            let writable = overrides.is_v3 && project.settings.writable != Some(false);
+            let writable = project.settings.writable != Some(false);
             draft.spec.bundles = Some(Box::new(Bundles {
                 code: BundleId(code.archive.blob.id),
                 dependencies: archive.as_ref().map(|archive| BundleId(archive.blob.id)),
@@ -286,7 +284,7 @@ impl Deployment<'_> {
                 .map_err(|why| CliError::usage(why.to_string(), "correct quorate.toml"))?;
             prepared.push((draft, archive));
         }
-        let mut plan = Plan::of(prepared, &project.settings, overrides.is_v3)?;
+        let mut plan = Plan::of(prepared, &project.settings)?;
         files::fit_volumes(plan.agents.iter_mut().map(|(draft, _)| draft));
         Ok((plan, code))
     }

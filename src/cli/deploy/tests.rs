@@ -37,7 +37,6 @@ pub(super) fn plan_of(files: &[(&str, &str)], line: &str) -> Result<Plan, CliErr
     let listing = &project.code(dir)?;
     let overrides = Overrides {
         options: args.options(),
-        is_v3: true,
         source: None,
     };
     let drafts = specs::drafts(
@@ -51,7 +50,7 @@ pub(super) fn plan_of(files: &[(&str, &str)], line: &str) -> Result<Plan, CliErr
         &overrides,
     )?;
     let drafts = drafts.into_iter().map(|draft| (draft, None));
-    Plan::of(drafts.collect(), &project.settings, true)
+    Plan::of(drafts.collect(), &project.settings)
 }
 
 #[test]

@@ -60,7 +60,7 @@ pub(super) async fn announce(core: &Core, info: PeerInfo, is_detected: bool) {
         };
         let why = match attempt.await {
             Ok(()) if !is_outdated() => break,
-            Ok(()) => "the leader has not applied the change; it needs version 0.3 or later".to_owned(),
+            Ok(()) => "the leader has not applied the change".to_owned(),
             Err(why) => why,
         };
         if began.elapsed() >= WARN_AFTER {

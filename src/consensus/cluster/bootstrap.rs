@@ -270,7 +270,7 @@ pub(crate) async fn found(consensus: Consensus, bootstrap: Vec<ClusterCommand>) 
 
 /// A second one, of an earlier leader, is rejected by apply and does no harm.
 async fn try_to_found(consensus: &Consensus, bootstrap: &[ClusterCommand]) -> Result<(), ProposeError> {
-    // After a restart the log may not be applied yet. An existing cluster is finalized only by an operator.
+    // After a restart the log may not be applied yet. Only an operator finalizes an existing cluster above the floor.
     let state = consensus
         .read()
         .await
@@ -282,7 +282,7 @@ async fn try_to_found(consensus: &Consensus, bootstrap: &[ClusterCommand]) -> Re
     match consensus.finalize().await {
         Ok(()) => {}
         Err(error @ MembershipError::Conflict(_)) => {
-            warn!(%error, "the new cluster starts at version 1; run `quorate cluster finalize` to enable all features");
+            warn!(%error, "the new cluster starts at the lowest supported version; run `quorate cluster finalize` to enable all features");
         }
         Err(error) => return Err(ProposeError::NotTaken(error.to_string())),
     }

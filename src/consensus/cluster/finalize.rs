@@ -3,19 +3,72 @@
 //! The leader raises it when every manager, learners too, says that it speaks the last version that any of them
 //! speaks. No manager is added meanwhile, and afterwards none is let in that is older. One that is started with an
 //! older program all the same ends before it applies what it does not know, and leaves its data as they are.
+//!
+//! A cluster below [`Versions::FLOOR`] needs no operator. Any manager, leader or not, finalizes it at the floor when it starts, and
+//! before it proposes anything else. It asks no other manager, because all managers that it can connect to support the floor.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use openraft::{EntryPayload, Membership};
-use tracing::info;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info};
 
 use crate::{
     command::{ClusterCommand, Command, Principal, Proposal},
     core::Core,
-    error::MembershipError,
-    handle::DEADLINE,
+    error::{MembershipError, ProposeError},
+    handle::{Consensus, DEADLINE},
     model::{ManagerId, Member, Versions},
 };
+
+/// The pause between attempts to finalize a cluster at the floor.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// Finalizes an existing cluster at the floor, even if nothing is proposed. A new cluster is finalized when it is founded.
+pub(crate) async fn reach_floor(consensus: Consensus) {
+    let mut applied = consensus.watch_applied();
+    while consensus.objects().cluster_id().is_none() {
+        if applied.changed().await.is_err() {
+            return;
+        }
+    }
+    while let Err(error) = consensus.raise_to_floor().await {
+        debug!(%error, "the cluster is not finalized at the lowest supported version yet; retrying");
+        sleep(RETRY).await;
+    }
+}
+
+impl Consensus {
+    /// Returns once a `Finalize` at [`Versions::FLOOR`] or later is committed, and proposes one if there is none.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotTaken`], even if the outcome of the `Finalize` is unknown: the caller's own command was not proposed.
+    pub(crate) async fn raise_to_floor(&self) -> Result<(), ProposeError> {
+        let version = Versions::FLOOR;
+        let raise = async {
+            let _turn = self.shared.raising.lock().await;
+            if self.objects().cluster_version() >= version {
+                return Ok(());
+            }
+            // After a restart, the log may not be applied yet.
+            let state = self.read().await.map_err(|error| error.to_string())?;
+            if state.cluster_version() >= version {
+                return Ok(());
+            }
+            info!(
+                from = state.cluster_version(),
+                version, "finalizing the cluster at the lowest version that this manager supports"
+            );
+            let finalize = Command::Cluster(ClusterCommand::Finalize { version });
+            let reply = self.submit(Principal::Manager, None, finalize).await;
+            reply.map(drop).map_err(|error| error.to_string())
+        };
+        timeout(DEADLINE, raise)
+            .await
+            .unwrap_or_else(|_| Err(format!("timed out after {DEADLINE:?}")))
+            .map_err(ProposeError::NotTaken)
+    }
+}
 
 impl Core {
     /// Raises the cluster version; only on the leader.

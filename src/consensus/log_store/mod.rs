@@ -53,7 +53,7 @@ use shared::Shared;
 use std::fmt;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use writer::{Done, Op, Work};
@@ -192,12 +192,6 @@ impl<C: RaftTypeConfig> LogStore<C> {
         let (answer, done) = oneshot::channel();
         self.submit(Work::Sync, Done::Caller(answer))?;
         done.await.map_err(|_| shared::Stop::Closed.error())?
-    }
-
-    /// See [`LogDisk::enable_journal`].
-    pub fn enable_journal(&self) {
-        let disk = self.shared.disk.read().unwrap_or_else(PoisonError::into_inner);
-        disk.iter().for_each(|disk| disk.enable_journal());
     }
 
     /// Has the watermark brought up to date with what is durable.

@@ -313,3 +313,23 @@ fn check(
         _ => Ok(version),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_below_the_floor_is_told_to_upgrade() {
+        let me = LocalNode {
+            id: 3,
+            incarnation: 7,
+        };
+        let hello = |last| Hello {
+            versions: Versions::between(1, last),
+            ..Hello::sample(ConnectionKind::APPEND)
+        };
+        assert_eq!(check(me, None, &hello(4), 1), Ok(4));
+        let reason = check(me, None, &hello(3), 1).unwrap_err();
+        assert!(reason.ends_with("upgrade manager 1 first"), "{reason}");
+    }
+}

@@ -103,7 +103,7 @@ impl Members for Known {
     }
 
     fn cluster_version(&self) -> u16 {
-        1
+        crate::model::Versions::FLOOR
     }
 }
 

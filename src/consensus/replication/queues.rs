@@ -56,6 +56,7 @@ impl Shared {
             reads,
             membership,
             confirmations,
+            raising: tokio::sync::Mutex::default(),
         };
         let queues = Queues {
             proposals: proposal_queue,

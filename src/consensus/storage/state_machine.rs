@@ -117,9 +117,6 @@ impl StateMachine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.shared.in_snapshot.store(state.bytes(), Ordering::Relaxed);
-        if state.is_v2() {
-            self.files.log.enable_journal();
-        }
         let mut current = self.shared.lock();
         *current = state;
         *self.shared.applied_time() = current.now();
@@ -167,7 +164,7 @@ impl StateMachine {
         let mut answers: Vec<(ApplyResponder<TypeConfig>, Reply)> = Vec::with_capacity(entries.len());
         let mut current = self.shared.lock();
         let began = Instant::now();
-        let (before, was_v2) = (*current.tables(), current.is_v2());
+        let before = *current.tables();
         for (entry, responder) in entries {
             self.applied = Some(entry.log_id);
             let reply = apply_entry(&mut current, &mut self.membership, entry);
@@ -181,13 +178,9 @@ impl StateMachine {
         if always_publish || touched.meets(Tables::OBJECTS) {
             self.shared.publish_unless_replaying(&current);
         }
-        let became_v2 = !was_v2 && current.is_v2();
         drop(current);
         let took = began.elapsed();
         self.shared.replay_cost.add(took);
-        if became_v2 {
-            self.files.log.enable_journal();
-        }
         self.announce(revision, touched);
         failpoint!("applied");
         answers

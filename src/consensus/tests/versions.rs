@@ -1,7 +1,11 @@
-//! What this program is too old for.
+//! Cluster versions above those of this program, and below its floor.
 
 use super::*;
-use crate::model::Versions;
+use crate::{
+    command::{Principal, Proposal},
+    model::{Member, Versions},
+    state::State,
+};
 
 fn too_new() -> ClusterCommand {
     let version = Versions::of_managers().highest() + 1;
@@ -66,11 +70,70 @@ async fn a_new_cluster_has_its_version_before_it_is_founded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_the_latest_version_journals_its_log() {
+async fn a_cluster_journals_its_log() {
     let managers = three(&Net::default()).await;
     managers[0].put("a", "1").await.unwrap();
     for manager in &managers {
         let journal = manager.dir.path().join("raft/journal");
         eventually("the journal exists", || journal.exists()).await;
     }
+}
+
+/// Starts managers 1 and 2 of a cluster of three that was left at `version`.
+async fn two_of_an_old_cluster(net: &Net, version: u16) -> Vec<Manager> {
+    let mut state = State::default();
+    for (revision, command) in (1..).zip([ClusterCommand::Finalize { version }, bootstrap()]) {
+        let proposal = Proposal {
+            at: std::time::SystemTime::now().into(),
+            by: Principal::Manager,
+            key: None,
+            command: Command::Cluster(command),
+        };
+        state.apply(revision, 1, &proposal).result.unwrap();
+    }
+    let member = |id| Member {
+        info: info(id),
+        incarnation: 100 + id,
+    };
+    let mut managers = Vec::new();
+    for id in [1, 2] {
+        let dir = Arc::new(TempDir::new().unwrap());
+        let fatal: Fatal = Arc::new(|why| panic!("{why}"));
+        let stores = Stores::open(dir.path(), fatal).await.unwrap();
+        let members = (1..=3).map(|id| (id, member(id))).collect();
+        let voters = vec![[1, 2, 3].into()];
+        stores.seed(id, state.clone(), voters, members).await.unwrap();
+        let peers = (1..=3).map(|id| (id, info(id))).collect();
+        managers.push(Manager::start(net, id, 100 + id, dir, BootstrapMode::Form(peers)).await);
+    }
+    managers
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quorum_finalizes_an_old_cluster_at_the_floor_without_a_request() {
+    for version in [1, 3] {
+        let managers = two_of_an_old_cluster(&Net::default(), version).await;
+        for manager in &managers {
+            eventually("the cluster is at the floor", || {
+                manager.consensus.objects().cluster_version() == Versions::FLOOR
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_write_to_an_old_cluster_waits_for_the_floor() {
+    let managers = two_of_an_old_cluster(&Net::default(), 3).await;
+    let writes = managers.iter().map(async |manager| {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        // The election may take longer than one attempt.
+        while let Err(error) = manager.put("a", "1").await {
+            assert!(!matches!(error, ProposeError::NotFinalized { .. }), "{error}");
+            assert!(Instant::now() < deadline, "{error}");
+        }
+        let state = manager.consensus.read().await.unwrap();
+        assert_eq!(state.cluster_version(), Versions::FLOOR);
+    });
+    futures::future::join_all(writes).await;
 }

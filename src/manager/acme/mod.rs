@@ -62,7 +62,7 @@ pub async fn run(consensus: Consensus, keyring: Arc<Keyring>, config: watch::Rec
         let current = Arc::clone(&config.borrow());
         let (term, settings) = (leadership.borrow().map(|one| one.term), Settings::of(&current));
         show(&consensus.objects(), &current);
-        let Some(term) = term.filter(|_| consensus.objects().is_v3()) else {
+        let Some(term) = term else {
             leading = None;
             continue;
         };

@@ -91,13 +91,10 @@ impl Scheduler {
 
     /// A destination that last failed before the revision `reconfigured` is retried without a delay.
     async fn follow(&self, config: &ManagerConfig, reconfigured: Revision) {
-        if !config.backups.recipients.is_empty() && !self.consensus.objects().is_v3() {
-            info!("scheduled backups start once the cluster is finalized at version 3");
-        }
         loop {
             for kind in BackupKind::ALL {
                 let state = self.consensus.state();
-                if !state.is_v3() || state.cluster_id().is_none() {
+                if state.cluster_id().is_none() {
                     break;
                 }
                 let (records, plan) = (state.backups(), plan_of(&config.backups, &state));

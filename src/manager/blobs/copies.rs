@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// The largest blob that is sent in a request. Requests to a manager that does not respond stay in memory until they time out.
-const MAX_PUSHED_BYTES: u64 = 64 << 10;
+pub(super) const MAX_PUSHED_BYTES: u64 = 64 << 10;
 
 /// The slowest transfer that is waited for, in bytes a second.
 const SLOWEST: u64 = 512 << 10;
 
-/// Gives a manager a small blob, from cluster version 4. The manager responds once it has synced the blob to disk.
+/// Gives a manager a small blob. The manager responds once it has synced the blob to disk.
 #[derive(Debug, Serialize, Deserialize)]
 struct PushRequest {
     blob: Blob,
@@ -92,10 +92,6 @@ impl Blobs {
             voters: voters.map(|(id, _)| *id).collect(),
             requests: self.peers.others().into_keys().map(ask).collect(),
         }
-    }
-
-    pub(super) fn may_push(&self, blob: Blob) -> bool {
-        blob.bytes <= MAX_PUSHED_BYTES && self.consensus.objects().is_v4()
     }
 
     /// Makes a small blob durable here and on a quorum. Returns the revision that it is kept as of.

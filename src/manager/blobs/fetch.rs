@@ -41,7 +41,7 @@ impl PeerRequest for ReplicateRequest {
     type Answer = ();
 }
 
-/// The same from cluster version 4, with the checksum that spares the manager the SHA-256.
+/// The same, with the checksum that spares the manager the SHA-256.
 #[derive(Debug, Serialize, Deserialize)]
 struct ReplicateVerifiedRequest(ReplicateRequest, Checksum);
 
@@ -121,10 +121,7 @@ impl Blobs {
         if !self.store.note_pin(blob.id, as_of) {
             return Err(BlobError::Missing(blob.id));
         }
-        let checksum = self
-            .store
-            .checksum(blob.id)
-            .filter(|_| self.consensus.objects().is_v4());
+        let checksum = self.store.checksum(blob.id);
         let request = ReplicateRequest { blob, as_of };
         let copies = match checksum {
             Some(checksum) => self.request_copies(blob, ReplicateVerifiedRequest(request, checksum)),

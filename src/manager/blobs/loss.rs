@@ -50,7 +50,7 @@ impl Blobs {
     pub(super) async fn record_losses(&self, unavailable: &[Blob]) -> bool {
         let state = self.consensus.state();
         let has_records = state.lost_blobs().next().is_some();
-        if !state.is_v2() || self.consensus.leader() != Some(self.peers.me().id) {
+        if self.consensus.leader() != Some(self.peers.me().id) {
             return has_records;
         }
         let cleared = state

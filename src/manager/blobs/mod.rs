@@ -210,7 +210,7 @@ impl Blobs {
         let bytes = checksum.bytes;
         let blob = Blob { id, bytes };
         let mut upload = self.upload(uploader(id), blob).await?;
-        if self.may_push(blob) {
+        if blob.bytes <= copies::MAX_PUSHED_BYTES {
             let as_of = self.push(upload, (blob, checksum), content).await?;
             return self.stored(blob, as_of).await;
         }

@@ -101,7 +101,7 @@ impl Blobs {
         }
         RemovalCheck::AtRisk {
             owner: "a checkpoint or a message".into(),
-            cause: "the other managers are unreachable, or too old to verify their copies".into(),
+            cause: "the other managers are unreachable".into(),
         }
     }
 

@@ -147,18 +147,6 @@ impl Hub {
         permit: Box<dyn Send>,
     ) -> Result<HubResponse, HubError> {
         call.check()?;
-        if let HubCall::Commit(commit) = &call
-            && commit.has_v3_timer()
-        {
-            let why = "a cron step such as `0/15` needs cluster version 3: write `0-59/15`, or run `quorate cluster finalize`";
-            let too_early = || crate::model::hub::HubErrorKind::Invalid.because(why);
-            self.look(|state| state.is_v3().then_some(()).ok_or_else(too_early))
-                .await?;
-        }
-        if call.needs_v2() {
-            self.look(|state| state.is_v2().then_some(()).ok_or_else(HubError::not_finalized))
-                .await?;
-        }
         match call {
             HubCall::Send(posts) => self.send(caller, posts).await.map(HubResponse::Sent),
             HubCall::Request(post, wait) => self

@@ -14,8 +14,8 @@ use super::{
 use crate::{
     consensus::DEADLINE,
     model::hub::{
-        Address, Delivery, Disposition, FIRST_IN_NATS, Fetch, FetchResult, HubCaller, HubError, HubErrorKind,
-        OrderingKey, Sender, StateValue, is_transient,
+        Address, Delivery, Disposition, FIRST_IN_NATS, Fetch, FetchResult, HubCaller, HubError, OrderingKey,
+        Sender, StateValue, is_transient,
         request::{Settle, SettleResult},
     },
     state::ResolvedCaller,
@@ -152,11 +152,6 @@ impl Hub {
         let Some(error) = results.iter().find_map(|result| result.as_ref().err()) else {
             return Ok(());
         };
-        if !self.consensus.objects().is_v2() {
-            return Err(HubErrorKind::Unavailable.because(format!(
-                "{error}; run `quorate cluster finalize` so that other messages can be delivered ahead of this one"
-            )));
-        }
         tracing::warn!(receiver = %who.from, %error, "a message was not delivered");
         let (mut lost, mut deferred, mut blocked) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (delivery, result) in std::mem::take(&mut fetched.deliveries).into_iter().zip(results) {

@@ -138,20 +138,7 @@ async fn answer(
         )
         .await;
     }
-    answer.map_err(|error| for_runner(core, author, error))
-}
-
-/// Runners before version 0.3 cannot decode the errors of failed requests.
-fn for_runner(core: &Core, author: &RunnerProposer, error: HubError) -> HubError {
-    let state = core.consensus.objects();
-    let runner = state.container(author.container);
-    let is_recent = runner.is_some_and(|one| one.capabilities.is_0_3_or_later());
-    match error.kind {
-        HubErrorKind::Rejected | HubErrorKind::Failed if !is_recent => {
-            HubErrorKind::NotListening.because(error.detail)
-        }
-        _ => error,
-    }
+    answer
 }
 
 /// Notes a refusal in the audit, if it is one of a lie or of a policy.

@@ -7,9 +7,7 @@ use metrics::counter;
 use super::Core;
 use crate::{
     model::{
-        ContainerId, ExportReport, RunnerTelemetry, TelemetrySignal,
-        session::{FromManager, TELEMETRY_VERSION},
-        text::sanitize,
+        ContainerId, ExportReport, RunnerTelemetry, TelemetrySignal, session::FromManager, text::sanitize,
     },
     otlp::ExportStatus,
     telemetry::OUTPUT_DROPPED,
@@ -23,14 +21,14 @@ pub(super) struct SentTelemetry {
 }
 
 impl SentTelemetry {
-    /// The frame to send if the settings have changed. A runner that is too old gets none.
-    pub fn next(&mut self, core: &Core, version: u16) -> Option<FromManager> {
+    /// The frame to send if the settings have changed.
+    pub fn next(&mut self, core: &Core) -> Option<FromManager> {
         let latest = core.telemetry.borrow().clone();
         if std::mem::replace(&mut self.settings, latest) == self.settings {
             return None;
         }
         self.status = ExportStatus::default();
-        (version >= TELEMETRY_VERSION).then(|| FromManager::Telemetry(self.settings.clone()))
+        Some(FromManager::Telemetry(self.settings.clone()))
     }
 
     /// Runners serve no metrics, so their managers count for them.

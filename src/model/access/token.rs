@@ -74,14 +74,6 @@ named!(
     omit & ["expires_at", "scope", "namespaces", "logs", "identity"]
 );
 
-impl Token {
-    /// Whether it uses a field of cluster version 3. An older manager would skip a restriction that it does not know.
-    pub(crate) fn needs_v3(&self) -> bool {
-        let has_keys = self.scope.as_ref().is_some_and(|scope| !scope.keys.is_empty());
-        has_keys || !self.namespaces.is_cluster() || self.logs || self.identity.is_some()
-    }
-}
-
 /// The kind of node that may join with a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

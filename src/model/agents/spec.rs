@@ -304,32 +304,13 @@ pub(super) fn default_grace() -> u64 {
 }
 
 impl AgentSpec {
-    /// The cluster version that all it uses came with: before, an older manager would lose what it does not know.
+    /// The cluster version that the spec needs. An older manager would lose the fields that it does not know.
     pub fn since(&self) -> u16 {
         #[cfg(feature = "planted")]
         if !self.motto.is_none() {
             return crate::cluster::next::SINCE;
         }
-        if self.files.is_some() || self.at_most_once || self.sync.is_some() {
-            return 4;
-        }
-        if self.checkpoint.is_some_and(|policy| policy.history.is_some()) {
-            return 4;
-        }
-        if self.has_writable_code() || self.is_released() || self.has_exact_image() {
-            return 3;
-        }
-        if !self.depends_on.is_empty() || self.schedule.iter().any(|one| one.recurrence().needs_v3()) {
-            return 3;
-        }
-        let is_new_expose = self.expose.as_ref().is_some_and(|one| one.needs_v3());
-        if self.needs_runner_0_3() || is_new_expose || self.drain_seconds.is_some() || self.retry.is_some() {
-            3
-        } else if self.needs_new_runner() || self.schedule.is_some() {
-            2
-        } else {
-            1
-        }
+        crate::Versions::FLOOR
     }
 
     /// Whether it uses a feature that runners before version 0.2 would ignore.

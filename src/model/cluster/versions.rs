@@ -25,11 +25,14 @@ pub enum Mismatch {
 }
 
 impl Versions {
+    /// The lowest cluster version at which a manager works. It finalizes an older cluster at this version by itself.
+    pub const FLOOR: u16 = 4;
+
     /// Those of this program as a manager: how it speaks with other managers, and what it can apply. The **cluster
     /// version** is one of them, the lowest that all managers speak; what came with a later one is not used before
     /// the cluster is finalized at it. Whatever an older manager can't read counts the last one up.
     pub fn of_managers() -> Self {
-        Self::between(1, if plays_next!() { 6 } else { 5 })
+        Self::between(Self::FLOOR, if plays_next!() { 6 } else { 5 })
     }
 
     /// One version alone.

@@ -102,15 +102,6 @@ pub enum HubOp {
 }
 
 impl HubOp {
-    /// Whether managers before cluster version 2 cannot decode it.
-    pub(super) fn needs_v2(&self) -> bool {
-        match self {
-            Self::Withdraw { .. } | Self::Commit { .. } => true,
-            Self::Send { posts, .. } => posts.iter().any(|post| post.to.key().is_some()),
-            _ => false,
-        }
-    }
-
     /// How many bytes it takes in the log, about.
     pub fn bytes(&self) -> usize {
         match self {

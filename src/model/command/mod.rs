@@ -171,36 +171,11 @@ impl Command {
         )
     }
 
-    /// The cluster version that it, and all it holds, came with. It is not proposed before the cluster is finalized
-    /// at that: an older manager could not read it, or would lose a part of it.
+    /// The cluster version that the command and its contents need. It is not proposed before the cluster is finalized at that
+    /// version, because an older manager could not read it, or would lose a part of it. Apply must not depend on this value.
     pub fn since(&self) -> u16 {
         match self {
-            Self::Checkpoint(
-                CheckpointCommand::Save(_)
-                | CheckpointCommand::StageArchive { .. }
-                | CheckpointCommand::PutArchive { .. }
-                | CheckpointCommand::Restore { .. },
-            ) => 4,
-            Self::Cluster(ClusterCommand::ChangeSettings { changes, .. })
-                if changes.keys().any(|key| key.as_str() == crate::READMIT_SETTING) =>
-            {
-                4
-            }
-            Self::Cluster(
-                ClusterCommand::ChangeSettings { .. } | ClusterCommand::ResealSystemSecret { .. },
-            ) => 3,
-            Self::Bundle(BundleCommand::Evict | BundleCommand::Claim { .. })
-            | Self::Agent(AgentCommand::Change {
-                change: AgentEdit::RollbackWithData(_),
-                ..
-            }) => 3,
-            Self::Checkpoint(
-                CheckpointCommand::RecordLosses { .. }
-                | CheckpointCommand::StageChunks { .. }
-                | CheckpointCommand::PutDirectory { .. },
-            )
-            | Self::Agent(AgentCommand::Emergency(_) | AgentCommand::Run(_) | AgentCommand::Sleep(_))
-            | Self::Bundle(_) => 2,
+            Self::Cluster(ClusterCommand::Finalize { .. }) => 1,
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }
                 | AgentCommand::Change {
@@ -208,32 +183,9 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
-            Self::Container(ContainerCommand::Assess { assessment, .. }) if assessment.disk_full => 4,
-            Self::Container(ContainerCommand::Assess { assessment, .. }) if assessment.machine.is_some() => 3,
-            Self::Engine(EngineCommand::Offer { .. }) => 3,
-            Self::Cluster(ClusterCommand::CreateJoinToken(token)) if token.bounds.engine => 3,
-            Self::Cluster(ClusterCommand::SetWindows { windows, .. }) if windows.mass.hold => 3,
-            Self::Container(ContainerCommand::Assess { assessment, .. })
-                if !assessment.platform.is_empty() =>
-            {
-                2
-            }
-            Self::Cluster(ClusterCommand::CreateToken(token)) if token.needs_v3() => 3,
-            Self::Namespace(_) | Self::Sso(_) => 3,
-            Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| matches!(op, HubOp::Cancel(_))) => {
-                3
-            }
-            Self::Cluster(ClusterCommand::Acme { .. } | ClusterCommand::RenewCertificate(_)) => 3,
-            Self::Cluster(ClusterCommand::SetGatewayPolicy { policy, .. }) if policy.hosts.is_some() => 3,
-            Self::Cluster(ClusterCommand::Backup(_)) => 3,
-            Self::Cluster(ClusterCommand::SetGatewayPolicy { .. }) => 2,
-            Self::Cluster(ClusterCommand::CreateToken(token)) if token.scope.is_some() => 2,
-            Self::Pool(command) => command.since(),
-            Self::Hub(HubCommand::PurgeMailbox(_) | HubCommand::Keys(_)) => 2,
-            Self::Hub(HubCommand::Batch(ops)) if ops.iter().any(|(_, op)| op.needs_v2()) => 2,
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::next::SINCE,
-            _ => 1,
+            _ => crate::Versions::FLOOR,
         }
     }
 }

@@ -91,18 +91,17 @@ pub struct HostInfo {
     #[serde(default)]
     pub separation: Isolation,
     /// The platform for native code: `arch` is the architecture, such as `x86_64`, and `glibc` or `musl` is the version of
-    /// the C library, if there is one. Empty for a runner before version 0.2, and until the cluster is finalized at version 2.
+    /// the C library, if there is one. Empty in a report that was stored before cluster version 2.
     #[serde(default)]
     pub platform: BTreeMap<String, String>,
     /// The name of the machine that hosts the container: the runner's `machine` setting, or else the start of the kernel's boot id.
-    /// Null for a runner before version 0.3, and until the cluster is finalized at version 3.
+    /// Null in a report that was stored before cluster version 3.
     #[serde(default)]
     pub machine: Option<String>,
     /// The directory in which the runner has set aside unsaved state directories; null if there are none.
     #[serde(default)]
     pub set_aside: Option<String>,
-    /// Whether the disk is out of space or inodes, so that the container gets no new agents. Absent if false, and until the cluster
-    /// is finalized at version 4.
+    /// Whether the disk is out of space or inodes, so that the container gets no new agents. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
 }
@@ -136,7 +135,7 @@ impl HostInfo {
         MIN_FREE_DISK.min(size / DISK_STEPS)
     }
 
-    /// Like `disk_full`, but also correct for an older runner and before cluster version 4. Apply must use the field.
+    /// Like `disk_full`, but also correct for a report that was stored before cluster version 4. Apply must use the field.
     pub fn is_disk_full(&self) -> bool {
         self.disk_full || self.disk_free_bytes < Self::min_free_disk(self.disk_bytes)
     }

@@ -23,7 +23,7 @@ use crate::{
 
 /// The versions of these types that are spoken here. What came with a later one is only sent in a session whose
 /// welcome names that one or a later one.
-pub const PROTOCOL: Versions = Versions::between(11, DETAILS_VERSION);
+pub const PROTOCOL: Versions = Versions::between(14, DETAILS_VERSION);
 
 /// The version from which a report may carry fields beside the text of its reason.
 pub const DETAILS_VERSION: u16 = 15;
@@ -31,26 +31,8 @@ pub const DETAILS_VERSION: u16 = 15;
 /// The version that added the calls for incremental saves.
 pub const SAVES_VERSION: u16 = 14;
 
-/// The version that added [`Hello::results`] and [`RunnerCall::CheckAttempt`](crate::RunnerCall::CheckAttempt).
-pub const ATTEMPTS_VERSION: u16 = 14;
-
 /// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
 pub const DETACHED_VERSION: u16 = 13;
-
-/// The version that added [`FromManager::Telemetry`] and [`FromRunner::Exported`].
-pub const TELEMETRY_VERSION: u16 = 13;
-
-/// The version that added [`RunnerCall::Departure`](crate::RunnerCall::Departure).
-pub const DEPARTURE_VERSION: u16 = 13;
-
-/// The version that added [`FromRunner::Output`] and [`FromManager::OutputAck`].
-pub const TAILS_VERSION: u16 = 12;
-
-/// The version that added commits and the addresses of keys to the calls of the hub.
-pub const COMMITS_VERSION: u16 = 12;
-
-/// The version that added [`FromManager::DesiredChanges`].
-pub const CHANGES_VERSION: u16 = 12;
 
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
@@ -338,7 +320,7 @@ pub enum FromManager {
         manager: String,
     },
     /// Asks the runner to fetch the bundles of a placement's successor, and to report the result with
-    /// [`RunnerCall::Prefetched`](crate::RunnerCall::Prefetched). It is sent only to runners of version 0.2 or later.
+    /// [`RunnerCall::Prefetched`](crate::RunnerCall::Prefetched).
     Prefetch {
         /// The placement that is to be replaced. It is part of the next list.
         placement: PlacementId,
@@ -366,7 +348,7 @@ pub enum FromManager {
     /// export is off.
     Telemetry(Arc<RunnerTelemetry>),
     /// The successor of a placement keeps files, so the placement must save its own before it ends. It precedes the list that stops
-    /// the placement. Since [`SAVES_VERSION`].
+    /// the placement.
     CarryOver {
         placement: PlacementId,
         files: Box<FilesPolicy>,

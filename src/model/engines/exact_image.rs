@@ -149,10 +149,6 @@ impl AgentSpec {
         self.image_digest.as_ref().map_or(0, |_| 96) + 32 * ids.count() as u64
     }
 
-    pub(crate) fn has_exact_image(&self) -> bool {
-        self.image_digest.is_some() || self.image_upload.is_some()
-    }
-
     pub(crate) fn check_exact_image(&self) -> Result<(), SpecError> {
         if self.image.is_some() && self.resources.gpus > 0 {
             return Err(SpecError::Rule(

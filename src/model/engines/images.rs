@@ -138,15 +138,6 @@ impl ImagePolicy {
         own.or(self.registry_secret.as_ref())
     }
 
-    /// Whether it has a setting that managers before cluster version 3 would lose or misread.
-    pub(crate) fn needs_v3(&self) -> bool {
-        self.engines.is_empty()
-            || !self.uploads.is_none()
-            || !self.registry_logins.is_empty()
-            || self.shm_bytes > 0
-            || !self.grants.is_empty()
-    }
-
     pub fn has_grant(&self, grant: Grant) -> bool {
         self.grants.contains(&grant) || (grant == Grant::ImageUser && self.as_image_user)
     }

@@ -141,16 +141,6 @@ impl Expose {
         Duration::from_secs(self.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS).into())
     }
 
-    /// Whether it uses a field or a value that cluster version 3 introduced.
-    pub(crate) fn needs_v3(&self) -> bool {
-        self.timeout_seconds.is_some()
-            || self.affinity.is_some()
-            || self.adds_prefix.is_some()
-            || self.raw_body
-            || !self.hosts.is_empty()
-            || self.signature.as_ref().is_some_and(WebhookSignature::needs_v3)
-    }
-
     /// The size that it adds to [`AgentSpec::bytes`].
     pub(crate) fn bytes(&self) -> u64 {
         let texts = self.origins.iter().map(String::as_str);
@@ -179,17 +169,6 @@ fn is_header_name(name: &str) -> bool {
 }
 
 impl AgentSpec {
-    /// The spec without a signature that runners of version 0.2 could not decode. Only the gateway verifies signatures.
-    pub fn for_runner(mut self: Arc<Self>) -> Arc<Self> {
-        let signature = self.expose.as_ref().and_then(|expose| expose.signature.as_ref());
-        if signature.is_some_and(WebhookSignature::needs_v3)
-            && let Some(expose) = &mut Arc::make_mut(&mut self).expose
-        {
-            expose.signature = None;
-        }
-        self
-    }
-
     /// The protocol with which the agent is exposed, if it is.
     pub fn exposed_as(&self) -> Option<ExposeProtocol> {
         self.expose.as_ref().map(|expose| expose.protocol)

@@ -47,11 +47,6 @@ pub struct WebhookSignature {
 named!(WebhookSignature, omit & ["scheme", "header", "verify_token"]);
 
 impl WebhookSignature {
-    pub(super) fn needs_v3(&self) -> bool {
-        use SignatureScheme::{Body, Standard, Stripe};
-        self.verify_token.is_some() || !matches!(self.scheme, Body | Standard | Stripe)
-    }
-
     pub(super) fn has_fitting_verify_token(&self) -> bool {
         self.verify_token.is_some() == (self.scheme == SignatureScheme::Meta)
     }

@@ -58,23 +58,6 @@ fn fields_that_do_not_fit_the_protocol_are_rejected() {
 }
 
 #[test]
-fn new_fields_and_schemes_need_cluster_version_3() {
-    let signed = |scheme| json!({"protocol": "webhook", "signature": {"secret": "key", "scheme": scheme}});
-    let fields = [
-        json!({"affinity": "cookie"}),
-        json!({"adds_prefix": false}),
-        json!({"protocol": "webhook", "raw_body": true}),
-    ];
-    for expose in fields
-        .into_iter()
-        .chain(["slack", "twilio", "telegram", "meta"].map(signed))
-    {
-        assert_eq!(spec(&json!({"expose": expose})).since(), 3, "{expose}");
-    }
-    assert_eq!(spec(&json!({"expose": signed("stripe")})).since(), 2);
-}
-
-#[test]
 fn only_a_change_of_what_the_process_serves_restarts_it() {
     let web = spec(&json!({"expose": {}}));
     assert!(web.runs_as(&spec(&json!({"expose": {"protocol": "a2a", "auth": "none"}}))));
@@ -101,19 +84,5 @@ fn an_agent_has_a_url_by_path_and_one_by_host() {
             format!("https://{authority}/tools/mcp")
         );
         assert_eq!(address.host_url(&name, mcp).unwrap(), by_host);
-    }
-}
-
-#[test]
-fn a_runner_gets_no_signature_scheme_that_it_may_not_know() {
-    for (scheme, is_sent) in [("stripe", true), ("slack", false)] {
-        let expose =
-            serde_json::json!({"protocol": "webhook", "signature": {"scheme": scheme, "secret": "key"}});
-        let spec = serde_json::json!({"name": "a", "command": "x", "expose": expose});
-        let spec: Arc<AgentSpec> = serde_json::from_value(spec).unwrap();
-        assert_eq!(
-            spec.for_runner().expose.as_ref().unwrap().signature.is_some(),
-            is_sent
-        );
     }
 }

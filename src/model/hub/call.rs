@@ -187,16 +187,6 @@ impl HubCall {
         }
     }
 
-    /// Whether it uses commits, state or keys, which managers before cluster version 2 cannot decode.
-    pub fn needs_v2(&self) -> bool {
-        match self {
-            Self::Commit(_) | Self::ReadState(_) => true,
-            Self::Send(posts) => posts.iter().any(|post| post.to.key().is_some()),
-            Self::Request(post, _) => post.to.key().is_some(),
-            Self::Receive(..) | Self::Settle(..) | Self::Subscribe { .. } | Self::Output(_) => false,
-        }
-    }
-
     /// How long it waits, if it is a call that does.
     pub fn wait_mut(&mut self) -> Option<&mut Duration> {
         match self {
@@ -362,15 +352,6 @@ pub struct HubError {
     pub kind: HubErrorKind,
     /// What is wrong, and what to do.
     pub detail: String,
-}
-
-impl HubError {
-    /// The error for a call that [needs cluster version 2](HubCall::needs_v2) in an older cluster.
-    pub fn not_finalized() -> Self {
-        HubErrorKind::Invalid.because(
-            "commits, state and keys need cluster version 2: upgrade all managers, then run `quorate cluster finalize`",
-        )
-    }
 }
 
 /// What a runner says on its stream to the hub. The manager says `(u64, Result<HubAnswer, HubError>)`. Variants are only added.

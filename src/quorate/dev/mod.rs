@@ -166,7 +166,7 @@ async fn readmit_by_key(dir: &DataDir) -> io::Result<()> {
     let client = ready::client(dir, dir.endpoints(), Duration::from_secs(5))?;
     if client.settings().await.is_ok_and(|stored| stored.version == 0) {
         let change = (crate::model::READMIT_SETTING.to_owned(), Some("auto".to_owned()));
-        // This fails before cluster version 4. The runners then join again with their token.
+        // If this fails, the runners join again with their token.
         let _ = client.change_settings([change].into()).await;
     }
     Ok(())

@@ -35,23 +35,14 @@ pub(super) async fn allow_images(dir: &DataDir) -> io::Result<()> {
         max: MAX_IMAGE_CONTAINERS,
         allow: vec!["*".into()],
         labels: Labels::lenient(terms.map(|(key, value)| (key.trim().into(), value.trim().into()))).0,
+        uploads: UploadPolicy::AsImageUser,
+        grants: [Grant::ImageUser, Grant::Publish].into(),
         ..ImagePolicy::default()
     };
     let client = client(dir, dir.endpoints(), Duration::from_secs(5))?;
     let set = async {
         if client.image_policy().await?.policy.is_none() {
-            let with_uploads = ImagePolicy {
-                uploads: UploadPolicy::AsImageUser,
-                grants: [Grant::ImageUser, Grant::Publish].into(),
-                ..policy.clone()
-            };
-            match client.set_image_policy(&with_uploads, Condition::Any).await {
-                // The data directory is that of an earlier release.
-                Err(error) if error.code() == Some("not_finalized") => {
-                    client.set_image_policy(&policy, Condition::Any).await?
-                }
-                set => set?,
-            };
+            client.set_image_policy(&policy, Condition::Any).await?;
         }
         Ok::<_, ClientError>(())
     };

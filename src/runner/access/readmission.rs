@@ -56,7 +56,6 @@ impl Runner {
             hello: self.hello(None, Vec::new())?,
         };
         match self.ask_again(ended, &by_key).await {
-            // Managers before 0.4 always refuse this frame.
             Err(SessionError::Refused { reason, .. }) => tracing::warn!("cannot return unattended: {reason}"),
             // A manager that rejects the certificate may reset the connection before its alert is read.
             Err(error) if error.needs_token() || is_reset(&error) => {}

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     blocking,
-    model::{AgentSpec, AgentState, CallResponse, RunnerCall, session::DETACHED_VERSION},
+    model::{AgentSpec, AgentState, CallResponse, RunnerCall},
     process::{shim::control::Request, shim_link::ShimExit},
     streams::proxy::Endpoint,
 };
@@ -126,7 +126,7 @@ impl Actor {
         let (mut limit, mut has_messages) = (UNCONFIRMED, activity.is_receiver());
         let goes_on = |has_messages, limit| (has_messages || activity.has_calls()) && began.elapsed() < limit;
         activity.refuse_calls();
-        while uplink.protocol() >= DETACHED_VERSION && goes_on(has_messages, limit) {
+        while uplink.has_had_session() && goes_on(has_messages, limit) {
             let response = timeout(REQUEST, submit(uplink, &RunnerCall::Drain(self.id))).await;
             if let Ok(Some(CallResponse::Drain {
                 seconds,

@@ -15,7 +15,7 @@ use crate::{
     agents::context::RunnerServices,
     model::{
         AgentState, PlacementId,
-        session::{FromRunner, PlacementReport, TELEMETRY_VERSION},
+        session::{FromRunner, PlacementReport},
         text::without_output,
     },
 };
@@ -115,8 +115,7 @@ impl SentReports {
 pub(super) fn take_counts(services: &RunnerServices) -> impl Iterator<Item = FromRunner> + use<> {
     let bytes = services.dropped.swap(0, Ordering::Relaxed);
     let dropped = (bytes > 0).then_some(FromRunner::Dropped { bytes });
-    let is_understood = services.uplink.protocol() >= TELEMETRY_VERSION;
-    let exported = services.export.take_report().filter(|_| is_understood);
+    let exported = services.export.take_report();
     dropped.into_iter().chain(exported.map(FromRunner::Exported))
 }
 

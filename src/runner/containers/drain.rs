@@ -11,7 +11,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use crate::{
     agents::context::RunnerServices,
     connection::reports::{Latest, Reports},
-    model::{CallResponse, MAX_CALL_ANSWER_BYTES, RunnerCall, session::DEPARTURE_VERSION},
+    model::{CallResponse, MAX_CALL_ANSWER_BYTES, RunnerCall},
     task::spawn_boxed,
     wire,
 };
@@ -74,14 +74,8 @@ impl ShutdownDrain {
 async fn wait_until_drained(reports: &Reports, services: &RunnerServices) -> Result<(), &'static str> {
     let mut own = reports.watch();
     let is_empty = async { own.wait_for(Latest::is_empty).await.is_ok() };
-    // An older manager neither drains the engine nor answers. The version is zero before the first session.
-    let protocol = services.uplink.protocol();
-    if (1..DEPARTURE_VERSION).contains(&protocol) {
-        is_empty.await;
-        return Ok(());
-    }
     tokio::select! {
-        _ = is_empty, if services.engine.is_none() || protocol == 0 => Ok(()),
+        _ = is_empty, if services.engine.is_none() || !services.uplink.has_had_session() => Ok(()),
         ended = follow(|| ask(services)) => ended,
     }
 }

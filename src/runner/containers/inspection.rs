@@ -1,7 +1,7 @@
 //! Inspects the container periodically, in a task that is independent of sessions.
 //!
 //! The result is level-triggered: a session reports only the latest result, and the manager ignores one that says nothing new.
-//! Unchanged results are reported too, because a cluster stores some fields only after it is finalized.
+//! Unchanged results are reported too, because a cluster may store a new field only after it is finalized.
 //! An inspection reads files and runs programs that may hang, so it is kept off the path of heartbeats.
 
 use std::{fs, path::Path, path::PathBuf, sync::Arc, time::Duration};

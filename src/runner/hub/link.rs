@@ -17,7 +17,6 @@ use crate::{
     model::{
         RunnerCall,
         hub::{HubCall, HubError, HubErrorKind, HubFrame, HubResponse, MAX_HUB_FRAME_BYTES, ProcessIdentity},
-        session::{COMMITS_VERSION, DETACHED_VERSION},
     },
     streams::uplink::Uplink,
     task::spawn_boxed,
@@ -72,14 +71,6 @@ impl HubLink {
             self.frames(uplink).await?,
             self.calls.fetch_add(1, Ordering::Relaxed),
         );
-        // An older manager would close the stream, which all agents of this runner share.
-        if call.needs_v2() && uplink.protocol() < COMMITS_VERSION {
-            return Err(HubError::not_finalized());
-        }
-        if matches!(call, HubCall::Output(_)) && uplink.protocol() < DETACHED_VERSION {
-            // Such a cluster has no callers that could receive the output.
-            return Ok(HubResponse::Sent(Default::default()));
-        }
         let ended =
             || HubErrorKind::Unavailable.because("the connection to the manager was closed; try again");
         let place = self.places.clone().acquire_owned().await.map_err(|_| ended())?;

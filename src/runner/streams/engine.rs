@@ -127,8 +127,7 @@ async fn offer_once(
         Ok::<_, WireError>(response.map(|response| (response, membership)))
     };
     let response = exchange.await.ok().flatten();
-    response
-        .ok_or_else(|| "the manager closed the call; it may be stopping, or older than version 0.3".into())
+    response.ok_or_else(|| "the manager closed the call; it may be stopping".into())
 }
 
 /// Opens the engine's socket, or returns why that is not possible.

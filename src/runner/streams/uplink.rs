@@ -62,7 +62,12 @@ impl Uplink {
         self.connection.send_replace(Offered::default());
     }
 
-    /// The protocol version of the current or last session.
+    /// Whether a session was opened since the runner started.
+    pub(crate) fn has_had_session(&self) -> bool {
+        self.protocol() > 0
+    }
+
+    /// The protocol version of the current or last session; zero before the first.
     pub(crate) fn protocol(&self) -> u16 {
         self.protocol.load(Ordering::Relaxed)
     }

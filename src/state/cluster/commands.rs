@@ -4,8 +4,8 @@
 use super::quota::{MAX_TOKENS, room};
 use crate::{
     Decision, State,
-    command::{ClusterCommand, Outcome, Rejection},
-    model::{JoinRole, JoinTokenId, ManagerId, ManagerPin, ObjectKind},
+    command::{ClusterCommand, Command, Outcome, Principal, Proposal, Rejection},
+    model::{JoinRole, JoinTokenId, ManagerId, ManagerPin, ObjectKind, Versions},
 };
 
 impl State {
@@ -143,25 +143,41 @@ impl State {
     }
 
     /// The lowest version that all managers speak: nothing that came with a later one may be used. See
-    /// [`Versions::of_managers`](crate::model::Versions::of_managers).
+    /// [`Versions::of_managers`].
     pub fn cluster_version(&self) -> u16 {
         // Of a state from before it was first raised.
         self.cluster_version.max(1)
     }
 
-    /// Whether the rules of cluster version 2 apply. Until the cluster is finalized at that version, every entry must have
-    /// the same effect as it has on a manager of version 1.
-    pub fn is_v2(&self) -> bool {
+    /// Finalizes a state at [`Versions::FLOOR`] if it is older, as one more entry of its log would. This is for the offline commands,
+    /// which write a snapshot that no manager has loaded yet.
+    pub fn raise_to_floor(&mut self) {
+        let version = Versions::FLOOR;
+        if self.cluster_version >= version {
+            return;
+        }
+        let proposal = Proposal {
+            at: self.now,
+            by: Principal::Manager,
+            key: None,
+            command: Command::Cluster(ClusterCommand::Finalize { version }),
+        };
+        self.apply(self.revision + 1, self.term, &proposal);
+    }
+
+    /// Whether the rules of cluster version 2 apply. This is only for the replay of old logs, in which an entry must have the
+    /// effect that it had when it was committed. New entries are applied at [`Versions::FLOOR`] or later.
+    pub(crate) fn is_v2(&self) -> bool {
         self.cluster_version >= 2
     }
 
-    /// Whether the rules of cluster version 3 apply; see [`Self::is_v2`].
-    pub fn is_v3(&self) -> bool {
+    /// Whether the rules of cluster version 3 apply. Only for replay, like [`Self::is_v2`].
+    pub(crate) fn is_v3(&self) -> bool {
         self.cluster_version >= 3
     }
 
-    /// Whether the rules of cluster version 4 apply; see [`Self::is_v2`].
-    pub fn is_v4(&self) -> bool {
+    /// Whether the rules of cluster version 4 apply. Only for replay, like [`Self::is_v2`].
+    pub(crate) fn is_v4(&self) -> bool {
         self.cluster_version >= 4
     }
 

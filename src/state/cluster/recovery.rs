@@ -49,7 +49,7 @@ impl State {
     }
 
     /// Makes this the first state of a new cluster, whose only manager is `survivor`. `members` are those of the lost one.
-    /// It is not a command, because there is no quorum to commit one.
+    /// It is not a command, because there is no quorum to commit one. An old state is [finalized](Self::raise_to_floor) first.
     ///
     /// `at_least_once` agents that have a mailbox restart from their checkpoints, unless `keep_running` is set.
     pub fn recover_at(
@@ -60,13 +60,12 @@ impl State {
         members: BTreeSet<ManagerId>,
         keep_running: bool,
     ) {
+        self.raise_to_floor();
         let before = self.before();
         self.advance(self.recovered_revision(now), self.term + TERMS);
         self.cluster_id = cluster_id;
-        if self.is_v3() {
-            self.recovered = self.revision;
-            self.unsaved.clear();
-        }
+        self.recovered = self.revision;
+        self.unsaved.clear();
         self.next_placement.0 = self.next_placement.0.max(self.revision);
         self.next_manager += MANAGERS;
         let mut others = members;
@@ -289,6 +288,15 @@ mod tests {
     }
 
     #[test]
+    fn an_old_state_is_finalized_at_the_floor_and_a_newer_one_keeps_its_version() {
+        for (old, new) in [(1, 4), (3, 4), (4, 4), (5, 5)] {
+            let state = restored(&StateFixture::new().at_version(old).state, minute(1));
+            assert_eq!(state.cluster_version(), new);
+            assert!(state.was_recovered());
+        }
+    }
+
+    #[test]
     fn counters_grow_when_an_older_backup_follows_a_newer_one() {
         let backup = StateFixture::new().state.at(minute(0));
         let once = restored(&backup, minute(1));
@@ -340,7 +348,10 @@ mod tests {
             bench.report(1, 1, AgentState::Running).unwrap();
             let (old, held) = (bench.agent(1).epoch, [bench.seen(1, AgentState::Running)]);
             assert_eq!(bench.state.abandoned_placements(ContainerId(1), &[]), []);
+            let version = bench.state.cluster_version;
             bench.state = restored(&bench.state, minute(0));
+            // Earlier releases kept the version, and their logs are still replayed.
+            bench.state.cluster_version = version;
             bench.revision = bench.state.revision;
             assert_eq!(bench.state.abandoned_placements(ContainerId(1), &held), []);
             let stopping = [bench.seen(1, AgentState::Stopping)];

@@ -375,10 +375,10 @@ fn immovable(state: &State, pool: &Pool, number: u64) -> Option<String> {
 
 /// Whether a replica waits for something that only a runner can find, and none has looked into the pool's image yet.
 fn is_worth_a_look(state: &State, pool: &Pool, (_, found): &ContainerTemplate) -> bool {
-    // Host information from before cluster version 2 has no platform, and another look finds one only from that version on.
+    // Host information from before cluster version 2 has no platform.
     let is_unknown = |term: &str| match found {
         None => HostInfo::decides(term),
-        Some(found) => state.is_v2() && found.platform.is_empty() && term.starts_with("platform/"),
+        Some(found) => found.platform.is_empty() && term.starts_with("platform/"),
     };
     let key = image_of(pool);
     let may_suit = |agent: &Agent| {

@@ -106,7 +106,7 @@ pub(super) fn with_full_pool(version: u16) -> StateFixture {
 }
 
 #[test]
-fn new_commands_wait_for_version_2_and_keep_their_encoding() {
+fn the_commands_survive_their_encoding() {
     let volumes = update(json!({"volumes": [{"source": "v", "target": "/v", "read_only": true}]}));
     for command in [
         policy("*", 1),
@@ -117,11 +117,9 @@ fn new_commands_wait_for_version_2_and_keep_their_encoding() {
         step(PoolStep::Blocked("why".into())),
         volumes,
     ] {
-        assert_eq!(command.since(), 2, "{command:?}");
         let bytes = postcard::to_stdvec(&command).unwrap();
         assert_eq!(postcard::from_bytes::<Command>(&bytes).unwrap(), command);
     }
-    assert_eq!(update(json!({})).since(), 1);
 }
 
 #[test]
@@ -298,20 +296,18 @@ fn a_second_update_leaves_the_extra_container_to_the_replacement() {
 }
 
 #[test]
-fn an_empty_pool_looks_for_its_platform_only_from_version_2() {
-    for version in [1, 2] {
-        let mut bench = with_full_pool(version);
-        for number in 1..=2 {
-            let (idle, reason) = (true, String::new());
-            bench
-                .apply(step(PoolStep::Retire { number, idle, reason }))
-                .unwrap();
-            bench.apply(step(PoolStep::Removed(number))).unwrap();
-        }
-        let constraints = serde_json::from_value(json!("platform/musl")).unwrap();
-        bench.deploy(1, |spec| spec.constraints = constraints).unwrap();
-        assert_eq!(demands(&Arc::new(bench.state.clone())).is_empty(), version == 1);
+fn an_empty_pool_looks_for_its_platform() {
+    let mut bench = with_full_pool(4);
+    for number in 1..=2 {
+        let (idle, reason) = (true, String::new());
+        bench
+            .apply(step(PoolStep::Retire { number, idle, reason }))
+            .unwrap();
+        bench.apply(step(PoolStep::Removed(number))).unwrap();
     }
+    let constraints = serde_json::from_value(json!("platform/musl")).unwrap();
+    bench.deploy(1, |spec| spec.constraints = constraints).unwrap();
+    assert!(!demands(&Arc::new(bench.state.clone())).is_empty());
 }
 
 #[test]
@@ -337,7 +333,6 @@ fn each_digest_of_a_tag_has_its_own_pool_and_containers() {
     bench.apply(policy("app:*", 8)).unwrap();
     assert_eq!(pool(&bench).outdated().count(), 0);
     assert_eq!([2, 3, 1].map(|agent| bench.place(agent, 1)), [false, false, true]);
-    assert_eq!(bench.state.agent(AgentId(1)).unwrap().spec.since(), 3);
 }
 
 #[test]
@@ -360,7 +355,6 @@ fn an_uploaded_image_needs_the_policy_and_pins_its_bundles() {
         policy: serde_json::from_value(allow).unwrap(),
         condition: Precondition::Any,
     });
-    assert_eq!(allow.since(), 3);
     let mut bench = with_engine(3);
     bench.apply(policy("*", 1)).unwrap();
     assert!(

@@ -157,7 +157,6 @@ fn join(bench: &mut StateFixture, id: u64) {
 fn move_project(bench: &mut StateFixture, engine: Option<&str>) -> Result {
     let (project, engine) = ("shop".parse().unwrap(), engine.map(|name| name.parse().unwrap()));
     let command = Command::Pool(PoolCommand::MoveProject { project, engine });
-    assert_eq!(command.since(), 3);
     assert_eq!(
         postcard::from_bytes::<Command>(&postcard::to_stdvec(&command).unwrap()).unwrap(),
         command

@@ -32,7 +32,6 @@ fn cluster() -> StateFixture {
     let mut token = JoinToken::clone(bench.state.join_token(TOKEN).unwrap());
     (token.id, token.bounds.engine) = (ENGINE_TOKEN, true);
     let create = Command::Cluster(ClusterCommand::CreateJoinToken(token));
-    assert_eq!(create.since(), 3);
     bench.apply(create).unwrap();
     bench
 }
@@ -98,8 +97,7 @@ fn report(bench: &mut StateFixture, engine: u64, id: u64, name: &str, labels: &[
 }
 
 #[test]
-fn an_offer_keeps_its_encoding_and_needs_version_3() {
-    assert_eq!(offer_command(300).since(), 3);
+fn an_offer_keeps_its_encoding() {
     stays("tests/golden/workers.txt", [("offer", offer_command(300))]);
 }
 
@@ -171,7 +169,6 @@ fn with_pool(workers: u64, max: u32, edit: impl FnOnce(&mut AgentSpec)) -> State
     let policy = serde_json::from_value(json!({"engines": [], "max": max, "allow": ["*"]})).unwrap();
     let condition = Precondition::Any;
     let set = Command::Pool(PoolCommand::SetImagePolicy { policy, condition });
-    assert_eq!(set.since(), 3);
     bench.apply(set).unwrap();
     (1..=workers).for_each(|number| worker(&mut bench, number));
     bench

@@ -228,14 +228,13 @@ fn a_bundle_with_a_lost_part_is_uploaded_again() {
 }
 
 #[test]
-fn bundles_need_version_2_and_a_current_runner() {
+fn bundles_need_a_current_runner() {
     let bench = running();
     let mut container = (**bench.state.container(ContainerId(2)).unwrap()).clone();
     container.capabilities.runner = "0.1.0".into();
     let agent = bench.state.agent(AgentId(1)).unwrap().clone();
     let verdict = crate::fit::FeasibilityChecker::of(&bench.state, &agent).check(&container);
     assert_eq!(verdict, Err(crate::fit::FilterFailure::OldRunner));
-    assert_eq!(agent.spec.since(), 2);
 
     let commands = [
         (
@@ -262,6 +261,5 @@ fn bundles_need_version_2_and_a_current_runner() {
         ),
     ];
     let commands = commands.map(|(name, command)| (name, Command::Bundle(command)));
-    assert!(commands.iter().all(|(_, command)| command.since() == 2));
     crate::model::golden::stays("tests/golden/bundles.txt", commands);
 }

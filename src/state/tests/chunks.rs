@@ -312,7 +312,7 @@ fn a_checkpoint_of_the_local_api_cannot_become_a_state_directory() {
 }
 
 #[test]
-fn the_commands_need_version_2_and_keep_their_encoding() {
+fn the_commands_keep_their_encoding() {
     let writer = Writer {
         placement: PlacementId(3),
         epoch: 300,
@@ -322,6 +322,5 @@ fn the_commands_need_version_2_and_keep_their_encoding() {
         ("stage", staging(1, writer, vec![stored(1)])),
         ("put", saving(1, writer, &[1])),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 2));
     crate::model::golden::stays("tests/golden/chunks.txt", commands);
 }

@@ -97,7 +97,7 @@ fn a_delivery_id_is_remembered_for_a_day() {
 }
 
 #[test]
-fn the_commands_keep_their_encoding_and_need_version_2() {
+fn the_commands_keep_their_encoding() {
     let token = Token {
         id: TokenId(7),
         name: "site".parse().unwrap(),
@@ -121,7 +121,6 @@ fn the_commands_keep_their_encoding_and_need_version_2() {
         ("token", Command::Cluster(ClusterCommand::CreateToken(token))),
         ("deploy", deploy(expose)),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 2));
     stays(
         "tests/golden/gateway.txt",
         commands.into_iter().chain([("webhook", webhook("id"))]),
@@ -238,7 +237,7 @@ fn a_certificate_stays_until_it_is_forgotten_and_only_the_leader_changes_it() {
 }
 
 #[test]
-fn hosts_and_certificates_keep_their_encoding_and_need_version_3() {
+fn hosts_and_certificates_keep_their_encoding() {
     let host: HostName = "a.example".parse().unwrap();
     let mut commands = Vec::from(acme_steps(&host).map(|(name, step)| (name, acme(1, step))));
     commands.extend([
@@ -246,7 +245,6 @@ fn hosts_and_certificates_keep_their_encoding_and_need_version_3() {
         ("policy", allow_hosts("*.example")),
         ("deploy", deploy(json!({"hosts": ["a.example"]}))),
     ]);
-    assert!(commands.iter().all(|(_, command)| command.since() == 3));
     stays("tests/golden/certificates.txt", commands);
 }
 

@@ -157,7 +157,7 @@ fn a_paused_replica_is_restored_at_its_start_unless_an_operator_uploads_other_da
 }
 
 #[test]
-fn restores_and_evictions_need_version_3_and_keep_their_encoding() {
+fn restores_and_evictions_keep_their_encoding() {
     let commands = [
         (
             "rollback-with-data",
@@ -165,6 +165,5 @@ fn restores_and_evictions_need_version_3_and_keep_their_encoding() {
         ),
         ("evict", Command::Bundle(BundleCommand::Evict)),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 3));
     crate::model::golden::stays("tests/golden/retention.txt", commands);
 }

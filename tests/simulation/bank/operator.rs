@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use quorate_consensus::Consensus;
 use quorate_model::{
     AgentSpec, Revision, TokenId,
-    command::{AgentCommand, AgentEdit, ClusterCommand, Command, HubOp, Precondition},
+    command::{AgentCommand, AgentEdit, Command, HubOp, Precondition},
     hub::{HubCaller, OutgoingMessage},
 };
 use quorate_state::State;
@@ -54,9 +54,6 @@ pub async fn operate(world: Shared, consensus: Consensus, mut rng: StdRng) {
 
 /// The next step towards a deployed bank.
 fn prepare(state: &State, rng: &mut StdRng) -> Option<Command> {
-    if !state.is_v2() {
-        return Some(Command::Cluster(ClusterCommand::Finalize { version: 2 }));
-    }
     state.agent(BANK).is_none().then(|| {
         let (id, spec) = (BANK, spec(rng));
         Command::Agent(AgentCommand::Deploy { id, spec })

@@ -19,7 +19,7 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most certificates that get a line of their own.
 const MAX_LISTED: usize = 20;
 
-/// Requests the problems of a manager's gateway. Managers before version 0.3 reject it.
+/// Requests the problems of a manager's gateway.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ProblemsRequest;
 

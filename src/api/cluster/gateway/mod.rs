@@ -76,7 +76,7 @@ impl PeerRequest for StatusRequest {
     type Answer = StatusReport;
 }
 
-/// Requests a manager's refused signatures from the minute `first` on. Managers before version 0.3 reject it.
+/// Requests a manager's refused signatures from the minute `first` on.
 #[derive(Debug, Serialize, Deserialize)]
 struct RefusalsRequest {
     first: u64,

@@ -63,8 +63,7 @@ impl ComposeArgs {
         if services.names().next().is_none() {
             return Ok(Prepared::default());
         }
-        let version = client.cluster_status().await?.version;
-        let cluster = read_cluster(client, &services, version >= 3).await?;
+        let cluster = read_cluster(client, &services).await?;
         let own = source::of(&services).await;
         source::report_undeclared(client, &services, own.as_deref()).await;
         let mut prepared = self
@@ -76,18 +75,17 @@ impl ComposeArgs {
                 source::label(spec, own);
             }
         }
-        self.keep_volumes(&cluster, &mut prepared, version >= 4);
+        self.keep_volumes(&cluster, &mut prepared);
         Ok(prepared)
     }
 
     /// Sets the `files` of the services. A project that saves no volume yet is unchanged without a flag.
-    fn keep_volumes(&self, cluster: &Cluster, prepared: &mut Prepared, is_supported: bool) {
+    fn keep_volumes(&self, cluster: &Cluster, prepared: &mut Prepared) {
         let mut existing = cluster
             .agents
             .values()
             .filter(|spec| files::may_have_volumes(spec));
-        let is_default =
-            is_supported && (existing.clone().next().is_none() || existing.any(|spec| spec.keeps_files()));
+        let is_default = existing.clone().next().is_none() || existing.any(|spec| spec.keeps_files());
         let mut specs = Vec::from_iter(prepared.agents.iter_mut().map(|(spec, ..)| spec));
         for spec in &mut specs {
             let (is_suited, is_own) = (
@@ -120,14 +118,8 @@ impl ComposeArgs {
     }
 }
 
-async fn read_cluster(client: &Client, services: &Services, is_v3: bool) -> Result<Cluster, ClientError> {
-    let (policy, architecture) = match is_v3 {
-        true => client
-            .image_policy()
-            .await
-            .map(|view| (view.policy, view.architecture))?,
-        false => (None, None),
-    };
+async fn read_cluster(client: &Client, services: &Services) -> Result<Cluster, ClientError> {
+    let images = client.image_policy().await?;
     let mut agents = BTreeMap::new();
     for name in services.names() {
         match client.agent(name).await {
@@ -136,9 +128,8 @@ async fn read_cluster(client: &Client, services: &Services, is_v3: bool) -> Resu
         }
     }
     Ok(Cluster {
-        is_v3,
-        policy,
-        architecture,
+        policy: images.policy,
+        architecture: images.architecture,
         agents,
     })
 }

@@ -12,7 +12,6 @@ const ALL: [&str; 5] = ["image-user", "publish", "external", "host-paths", "priv
 fn cluster(grants: &[&str]) -> Cluster {
     let policy = json!({"engines": ["e"], "max": 9, "allow": ["*"], "uploads": "allow", "grants": grants});
     Cluster {
-        is_v3: true,
         policy: serde_json::from_value(policy).unwrap(),
         ..Cluster::default()
     }
@@ -227,22 +226,6 @@ fn a_setting_needs_its_grant_and_the_finding_names_it() {
 }
 
 #[test]
-fn a_cluster_of_an_earlier_version_gets_the_spec_of_that_version() {
-    let text = "services: {db: {image: db, ports: ['1:1'], tmpfs: /t}, web: {image: app, build: ., depends_on: [db]}}";
-    let (all, findings) = fit(&Cluster::default(), Path::new("/shop"), &[text], false);
-    assert!(
-        all.iter()
-            .all(|one| one.spec.since() == 2 && one.request.build.is_none())
-    );
-    assert!(
-        findings.contains("cluster finalize") && !findings.contains('!'),
-        "{findings}"
-    );
-    let (_, findings) = one(&Cluster::default(), Path::new("/shop"), "volumes: ['data:/data']");
-    assert!(findings.starts_with('!'), "{findings}");
-}
-
-#[test]
 fn applying_a_file_again_publishes_no_port_by_surprise() {
     let (dir, published) = (Path::new("/shop"), |service: &Service| {
         Vec::from_iter(
@@ -389,7 +372,8 @@ fn unnamed_volumes_are_kept_unless_they_hold_packages() {
     );
 
     // An agent from before the upgrade stays in its container.
-    let (earlier, _) = one(&Cluster::default(), dir, "init: true");
+    let (mut earlier, _) = one(&Cluster::default(), dir, "init: true");
+    earlier.spec.container = None;
     assert_eq!(
         one(&running(cluster(&[]), &earlier), dir, "init: true").0.spec,
         earlier.spec

@@ -67,8 +67,6 @@ fn drafts(options: Options<'_>, project: &Project) -> Result<Vec<Draft>, CliErro
     };
     let overrides = Overrides {
         options,
-        // An earlier cluster does not allow uploaded images.
-        is_v3: true,
         source: Some(&git::source(&project.location)),
     };
     specs::drafts(&project, &sources, None, &overrides)

@@ -1,6 +1,6 @@
 //! Chooses the platform of a build, and rejects an image that the cluster cannot run.
 //!
-//! `cluster` is the architecture that images must have. Managers before 0.4 do not report it.
+//! `cluster` is the architecture that images must have, if the cluster reports it.
 
 use std::{env, process::Stdio};
 

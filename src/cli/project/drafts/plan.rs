@@ -22,11 +22,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Adds the further processes of the `Procfile` and the release command. Both have the settings of the first agent.
-    pub fn of(
-        mut agents: Vec<(Draft, Option<Archive>)>,
-        settings: &Settings,
-        is_v3: bool,
-    ) -> Result<Self, CliError> {
+    pub fn of(mut agents: Vec<(Draft, Option<Archive>)>, settings: &Settings) -> Result<Self, CliError> {
         let (defined, mut others, mut release) = (agents.len(), Vec::new(), None);
         if let Some((first, dependencies)) = agents.first() {
             let commands = first.commands.clone().unwrap_or_default();
@@ -61,7 +57,7 @@ impl Plan {
             .iter_mut()
             .filter_map(|(draft, _)| draft.spec.bundles.as_mut())
         {
-            bundles.released = is_v3 && release.is_some();
+            bundles.released = release.is_some();
         }
         Ok(Self {
             agents,

@@ -31,8 +31,6 @@ const SETTLE_SECONDS_WITH_CHECK: u32 = 1;
 /// The command-line options that override the specs, and the facts that the defaults depend on.
 pub(crate) struct Overrides<'a> {
     pub options: Options<'a>,
-    /// Whether the cluster has version 3.
-    pub is_v3: bool,
     /// The repository or the directory of the project.
     pub source: Option<&'a str>,
 }
@@ -304,7 +302,7 @@ impl Assembly<'_> {
                 defaults["env"]["PYTHONPATH"] = "src".into();
             }
         }
-        if main.needs_affinity && self.overrides.is_v3 && self.protocol() == Some(ExposeProtocol::Http) {
+        if main.needs_affinity && self.protocol() == Some(ExposeProtocol::Http) {
             defaults["expose"] = json!({"affinity": "cookie"});
         }
         defaults

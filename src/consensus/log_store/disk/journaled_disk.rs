@@ -40,7 +40,7 @@ const WRITE_BEHIND: usize = 32 << 10;
 pub(in crate::log_store) struct JournaledDisk {
     sled: SledDisk,
     dir: PathBuf,
-    /// Whether the next sync creates the journal, if there is none.
+    /// Whether the next sync creates the journal, if there is none. That is tried only once.
     is_wanted: AtomicBool,
     /// Only the writing thread locks this, so readers never wait for a sync.
     journal: Mutex<Option<Journal>>,
@@ -79,7 +79,7 @@ impl JournaledDisk {
         Ok(Self {
             sled,
             dir: dir.to_owned(),
-            is_wanted: AtomicBool::new(false),
+            is_wanted: AtomicBool::new(true),
             journal: Mutex::new(journal),
             staged: Mutex::new(None),
         })
@@ -257,10 +257,6 @@ impl LogDisk for JournaledDisk {
             Some(journal) if has_unsynced => self.bypass(journal),
             _ => self.write_behind(0),
         }
-    }
-
-    fn enable_journal(&self) {
-        self.is_wanted.store(true, Ordering::Relaxed);
     }
 
     fn retire_journal(&self) -> io::Result<()> {

@@ -72,10 +72,6 @@ pub trait LogDisk: Send + Sync + 'static {
     /// the one before is still there). At most [`MAX_MARK`] bytes.
     fn write_mark(&self, mark: &[u8]) -> io::Result<()>;
 
-    /// Allows the disk to keep recent changes in a journal. Releases before cluster version 2 would not read it, so this is
-    /// called only once the cluster cannot be rolled back to them. It may be called from any thread.
-    fn enable_journal(&self) {}
-
     /// Called about once a second. The disk starts to write the changes that it holds in memory, so that those which no `sync`
     /// follows, such as removals, take effect too. It returns an error if such a background write has failed.
     fn tick(&self) -> io::Result<()> {

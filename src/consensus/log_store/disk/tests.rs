@@ -15,7 +15,6 @@ fn with_journal() -> (TempDir, JournaledDisk) {
     let disk = JournaledDisk::open(dir.path()).unwrap();
     // A log without a watermark is created again when it is opened.
     disk.write_mark(b"mark").unwrap();
-    disk.enable_journal();
     disk.sync().unwrap();
     (dir, disk)
 }
@@ -203,23 +202,6 @@ fn a_missing_or_short_journal_is_damage() {
 }
 
 #[test]
-fn until_the_journal_is_enabled_sled_alone_has_every_synced_change() {
-    let dir = TempDir::new().unwrap();
-    let disk = JournaledDisk::open(dir.path()).unwrap();
-    disk.write_mark(b"mark").unwrap();
-    for key in ["a", "b"] {
-        disk.put(key.as_bytes(), b"1").unwrap();
-        disk.sync().unwrap();
-    }
-    assert!(!dir.path().join(journal::NAME).exists());
-    let crash = copy(dir.path());
-    assert_eq!(
-        rows_of(&SledDisk::open(crash.path()).unwrap()),
-        rows(&[("a", "1"), ("b", "1")])
-    );
-}
-
-#[test]
 fn a_retired_journal_is_not_needed_and_a_crash_while_retiring_it_loses_nothing() {
     let (dir, disk) = with_journal();
     let (before, expected) = (copy(dir.path()), rows(&[("a", "1")]));
@@ -243,7 +225,6 @@ fn a_new_journal_follows_a_retired_one() {
     drop(disk);
     let disk = JournaledDisk::open(dir.path()).unwrap();
     disk.put(b"a", b"2").unwrap();
-    disk.enable_journal();
     disk.sync().unwrap();
     let before = copy(dir.path());
     disk.put(b"b", b"3").unwrap();

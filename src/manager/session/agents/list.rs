@@ -11,10 +11,7 @@ use crate::{
     model::{
         AgentId, ContainerId, Generation, InputKey, InputValue, ObjectKind, Placement, PlacementId, Revision,
         Tables,
-        session::{
-            Assignment, CHANGES_VERSION, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES, SAVES_VERSION,
-            UseCounts,
-        },
+        session::{Assignment, FromManager, LIST_PART, ListChanges, MAX_FRAME_BYTES, UseCounts},
     },
     security::{Keyring, SecurityError},
     state::State,
@@ -33,10 +30,6 @@ const INPUT_TABLES: Tables = Tables::of(&[ObjectKind::Config, ObjectKind::Secret
 /// What a session has told, and is telling, of its container's placements.
 #[derive(Default)]
 pub(in crate::session) struct Lists {
-    /// Whether the runner understands [`FromManager::DesiredChanges`].
-    takes_changes: bool,
-    /// The same for [`FromManager::CarryOver`].
-    carries_files: bool,
     /// The list that was begun last.
     told: BTreeMap<PlacementId, Assignment>,
     /// `None` before the first list.
@@ -63,7 +56,6 @@ struct Basis {
     revision: Revision,
     /// Whether the container had a displaced placement, which holds back others.
     is_crowded: bool,
-    takes_prefetches: bool,
 }
 
 /// A list of which not all is sent.
@@ -78,15 +70,6 @@ struct UnderWay {
 }
 
 impl Lists {
-    /// For a session of this protocol version.
-    pub(in crate::session) fn new(version: u16) -> Self {
-        Self {
-            takes_changes: version >= CHANGES_VERSION,
-            carries_files: version >= SAVES_VERSION,
-            ..Self::default()
-        }
-    }
-
     /// Whether the first list was begun.
     pub(in crate::session) fn begun(&self) -> bool {
         self.basis.is_some()
@@ -116,7 +99,6 @@ impl Lists {
         let basis = Basis {
             revision: state.revision(),
             is_crowded: placements.iter().any(|one| one.displaced.is_some()),
-            takes_prefetches: takes_prefetches(state, id),
         };
 
         // From here on, only the entries with these ids are compared and replaced.
@@ -135,9 +117,7 @@ impl Lists {
                 .into_iter()
                 .filter_map(|key| self.news(state, key, keyring)),
         );
-        let stopping = placements
-            .iter()
-            .filter(|one| self.carries_files && !state.shall_run(one));
+        let stopping = placements.iter().filter(|one| !state.shall_run(one));
         ahead.extend(stopping.filter_map(|one| {
             let files = Box::new(state.carried_files(one)?);
             Some(FromManager::CarryOver {
@@ -146,14 +126,14 @@ impl Lists {
             })
         }));
         ahead.extend(self.new_checkpoints(state, &ids, &new));
-        ahead.extend(self.new_prefetches(&ids, &placements, basis.takes_prefetches));
+        ahead.extend(self.new_prefetches(&ids, &placements));
 
         let is_first = self.basis.replace(basis).is_none();
         let changes = ListChanges::between(&old, &new);
         if !is_first && changes.count() == 0 && ahead.is_empty() {
             return;
         }
-        let is_long = self.takes_changes && self.told.len() > SHORT_LIST;
+        let is_long = self.told.len() > SHORT_LIST;
         let (changes, rest) = if !is_first && is_long && changes.count() < self.told.len().min(LIST_PART) {
             (Some(changes), VecDeque::new())
         } else {
@@ -173,9 +153,7 @@ impl Lists {
         let ids = state.placements_changed_after(id, basis.revision)?;
         let is_displaced =
             |one: &PlacementId| state.placement(*one).is_some_and(|one| one.displaced.is_some());
-        let affects_all = basis.is_crowded
-            || ids.iter().any(is_displaced)
-            || basis.takes_prefetches != takes_prefetches(state, id);
+        let affects_all = basis.is_crowded || ids.iter().any(is_displaced);
         (!affects_all).then(|| ids.into_iter().collect())
     }
 
@@ -201,7 +179,7 @@ impl Lists {
             let Some(spec) = state.agent(agent).and_then(|agent| agent.spec_of(generation)) else {
                 continue;
             };
-            let spec = spec.clone().for_runner();
+            let spec = spec.clone();
             let inputs: Vec<InputKey> = spec.inputs().map(|(key, _)| key).collect();
             for key in &inputs {
                 if self.input_uses.acquire(key.clone()) {
@@ -260,14 +238,9 @@ impl Lists {
     }
 
     /// The frames with the pending prefetches that have not been sent yet. `placements` are the existing ones among `ids`.
-    fn new_prefetches(
-        &mut self,
-        ids: &BTreeSet<PlacementId>,
-        placements: &[&Placement],
-        is_understood: bool,
-    ) -> Vec<FromManager> {
+    fn new_prefetches(&mut self, ids: &BTreeSet<PlacementId>, placements: &[&Placement]) -> Vec<FromManager> {
         let (before, mut frames) = (take_revisions(&mut self.prefetches, ids), Vec::new());
-        for placement in placements.iter().filter(|_| is_understood) {
+        for placement in placements {
             let Some(asked) = placement
                 .prefetch
                 .as_deref()
@@ -328,13 +301,6 @@ impl Lists {
             last,
         })
     }
-}
-
-/// Whether the runner understands prefetches. It may have been downgraded since it was asked for one.
-fn takes_prefetches(state: &State, id: ContainerId) -> bool {
-    state
-        .container(id)
-        .is_some_and(|one| !one.capabilities.has_old_runner())
 }
 
 /// Moves the entries with these ids out of a map.

@@ -116,7 +116,7 @@ proptest! {
         steps in prop::collection::vec((0..10u8, 17..29u64, any::<bool>()), 1..120),
     ) {
         let (mut bench, keyring) = (filled(20), keyring());
-        let (mut lists, mut full) = (Lists::new(CHANGES_VERSION), Lists::new(CHANGES_VERSION));
+        let (mut lists, mut full) = (Lists::default(), Lists::default());
         for (kind, n, is_read) in steps {
             step(&mut bench, kind, n);
             if !is_read {
@@ -130,7 +130,7 @@ proptest! {
             prop_assert_eq!(frames_in(&mut lists, state, &keyring), frames_in(&mut full, state, &keyring));
 
             // The session remembers the same as one that has just been opened.
-            let mut fresh = Lists::new(CHANGES_VERSION);
+            let mut fresh = Lists::default();
             frames_in(&mut fresh, state, &keyring);
             prop_assert_eq!(&lists.told, &fresh.told);
             prop_assert_eq!(&lists.specs, &fresh.specs);
@@ -143,7 +143,7 @@ proptest! {
 #[test]
 fn a_deploy_into_a_full_container_reads_one_placement() {
     let (mut bench, keyring) = (filled(200), keyring());
-    let mut lists = Lists::new(CHANGES_VERSION);
+    let mut lists = Lists::default();
     assert_eq!(lists.changed_ids(&bench.state, ID), None);
     frames_in(&mut lists, &bench.state, &keyring);
     deploy(&mut bench, 201);
@@ -215,22 +215,19 @@ fn a_spec_is_sent_once_while_lists_name_it() {
 }
 
 #[test]
-fn only_the_changes_of_a_long_list_are_sent_unless_the_runner_is_old() {
+fn only_the_changes_of_a_long_list_are_sent() {
     let mut bench = StateFixture::with_containers(1);
     for n in 1..=20 {
         bench.waiting(n, "", 0);
         assert!(bench.place(n, 1));
     }
-    let (mut new, mut old) = (Lists::new(CHANGES_VERSION), Lists::new(CHANGES_VERSION - 1));
-    for lists in [&mut new, &mut old] {
-        assert_eq!(counted(&frames(lists, &bench)), (20, 1, 20));
-    }
+    let mut lists = Lists::default();
+    assert_eq!(counted(&frames(&mut lists, &bench)), (20, 1, 20));
     for n in [3, 5] {
         bench.desire(n, Desired::Stopped).unwrap();
     }
     bench.report(1, 5, AgentState::Stopped).unwrap();
-    assert_eq!(counted(&frames(&mut old, &bench)), (0, 1, 19));
-    let sent = frames(&mut new, &bench);
+    let sent = frames(&mut lists, &bench);
     let [FromManager::DesiredChanges { changes, .. }] = &sent[..] else {
         panic!("{sent:?}");
     };

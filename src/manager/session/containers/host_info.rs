@@ -51,15 +51,7 @@ pub(in crate::session) fn news(
     found: &HostInfo,
 ) -> Option<Command> {
     let mut assessment = found.clone();
-    if !state.is_v2() {
-        // A manager of version 1 would drop the field, and the states would differ. The runner repeats its report, so the
-        // field is filled in after the cluster is finalized.
-        assessment.platform.clear();
-    }
-    if !state.is_v3() {
-        (assessment.machine, assessment.set_aside) = (None, None);
-    }
-    assessment.disk_full = state.is_v4() && found.is_disk_full();
+    assessment.disk_full = found.is_disk_full();
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
     let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(&assessment));
@@ -162,49 +154,19 @@ mod tests {
     }
 
     #[test]
-    fn the_platform_is_proposed_only_from_cluster_version_2() {
-        let report = |number| HostInfo {
-            platform: [("arch".into(), "x86_64".into())].into(),
-            ..found(number, "6.1")
-        };
-        let assess = |assessment| {
-            let (id, boot) = (ONE, 1);
-            Some(Command::Container(ContainerCommand::Assess {
-                id,
-                boot,
-                assessment,
-            }))
-        };
-        let (mut old, mut new) = (StateFixture::v1(), StateFixture::new());
-        old.ready_with(1, "", 0);
-        new.ready_with(1, "", 0);
-        assert_eq!(news(&old.state, ONE, 1, &report(1)), assess(found(1, "6.1")));
-        for bench in [&mut old, &mut new] {
-            bench.assess(1, 1, found(1, "6.1")).unwrap();
-        }
-        assert_eq!(news(&old.state, ONE, 1, &report(2)), None);
-        assert_eq!(news(&new.state, ONE, 1, &report(2)), assess(report(2)));
-    }
-
-    #[test]
-    fn the_last_megabytes_of_a_disk_are_news_and_close_the_container_from_version_4() {
-        // An older runner reports only the sizes.
+    fn the_last_megabytes_of_a_disk_are_news_and_close_the_container() {
         let report = |number, free: u64| HostInfo {
             disk_bytes: 100 << 30,
             disk_free_bytes: free << 20,
             ..found(number, "6.1")
         };
-        for (mut bench, closes) in [(StateFixture::v1(), false), (StateFixture::new(), true)] {
-            bench.ready_with(1, "", 0);
-            for (number, free, is_full) in [(1, 200, false), (2, 100, true), (3, 200, false)] {
-                let command = news(&bench.state, ONE, 1, &report(number, free));
-                bench.apply(command.unwrap()).unwrap();
-                let host = bench.container(1).assessment.as_ref().unwrap();
-                assert_eq!(
-                    (host.is_disk_full(), host.disk_full),
-                    (is_full, is_full && closes)
-                );
-            }
+        let mut bench = StateFixture::new();
+        bench.ready_with(1, "", 0);
+        for (number, free, is_full) in [(1, 200, false), (2, 100, true), (3, 200, false)] {
+            let command = news(&bench.state, ONE, 1, &report(number, free));
+            bench.apply(command.unwrap()).unwrap();
+            let host = bench.container(1).assessment.as_ref().unwrap();
+            assert_eq!((host.is_disk_full(), host.disk_full), (is_full, is_full));
         }
     }
 

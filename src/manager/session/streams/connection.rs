@@ -100,10 +100,9 @@ pub(in crate::session) async fn serve(
     let author = RunnerProposer::new(core, allowance.clone(), container, claim.boot, address.ip());
     let kept = async {
         session_closed.cancelled().await;
-        let may_detach = session.as_ref().is_none_or(|session| session.may_detach);
         match allowance.detached.try_acquire() {
-            Ok(_permit) if may_detach => detached::keep(core, &claim, &mux, opened).await,
-            _ => "the runner's session has closed".to_owned(),
+            Ok(_permit) => detached::keep(core, &claim, &mux, opened).await,
+            Err(_) => "the runner's session has closed".to_owned(),
         }
     };
     let closed = mux.closed();

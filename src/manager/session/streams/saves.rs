@@ -50,9 +50,6 @@ pub(super) async fn open(
     writer: Writer,
     restore: Option<u64>,
 ) -> CallResult {
-    if !core.consensus.objects().is_v4() {
-        return Err(CallResponse::NeedsArchive);
-    }
     let state = core.consensus.read().await.map_err(failed)?;
     let replica = replica_of(&state, author, writer.placement)?;
     state.may_save(replica, Some(writer)).map_err(refused)?;
@@ -131,9 +128,6 @@ pub(super) async fn put(
 
 /// Returns the response to a save that has taken effect, or that the state would skip.
 fn check(core: &Core, state: &State, save: &NewSave, bytes: u32) -> CallResult {
-    if !state.is_v4() {
-        return Err(CallResponse::NeedsArchive);
-    }
     let latest = state.checkpoint(save.replica);
     if let Some(same) = latest.filter(|one| (one.blob, one.epoch) == (save.link.save, save.writer.epoch)) {
         return Err(CallResponse::Saved(same));

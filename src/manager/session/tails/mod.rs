@@ -7,7 +7,7 @@
 //!
 //! Tails are in memory, outside the Raft log, and best effort: a copy that cannot be delivered is dropped. A manager that starts
 //! copies the tails of the others, so they survive a rolling restart. A tail is kept while the API can still name its placement,
-//! as the current or the previous one of a replica. A manager of an earlier release rejects these requests, and is left out.
+//! as the current or the previous one of a replica.
 
 mod intake;
 mod store;

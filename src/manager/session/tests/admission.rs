@@ -194,7 +194,9 @@ async fn who_speaks_other_versions_alone_is_told_which_side_to_upgrade_and_may_t
         incarnation: 1,
         key: KeyFingerprint([7; 32]),
     };
-    let (later, earlier) = (Versions::only(900), Versions::only(1));
+    let later = Versions::only(900);
+    // The versions of release 0.3.0.
+    let earlier = Versions::between(11, 13);
     assert_refused(
         bench.ask(manager(later)).await,
         true,

@@ -195,10 +195,6 @@ async fn recovered(lost: Bench) -> Bench {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandoned_placement_has_a_new_epoch_in_a_delayed_first_list() {
     let bench = Bench::start().await;
-    let version = Versions::of_managers().highest();
-    bench
-        .propose(Command::Cluster(ClusterCommand::Finalize { version }))
-        .await;
     let runner = bench.runner("box-1").await;
     let mut peer = bench.session(&runner, 5).await;
     let spec = r#"{"name": "web", "command": "sh", "on_disconnect": "at_least_once"}"#;

@@ -121,10 +121,6 @@ async fn a_forged_certificate_of_a_runner_opens_nothing() {
 }
 
 async fn readmit_by_key(bench: &Bench) {
-    let finalize = ClusterCommand::Finalize {
-        version: Versions::of_managers().highest(),
-    };
-    bench.propose(Command::Cluster(finalize)).await.result.unwrap();
     let change = Command::Cluster(ClusterCommand::ChangeSettings {
         changes: [(
             READMIT_SETTING.parse().unwrap(),
@@ -133,7 +129,6 @@ async fn readmit_by_key(bench: &Bench) {
         .into(),
         condition: Precondition::Any,
     });
-    assert_eq!(change.since(), 4);
     bench.propose(change).await.result.unwrap();
 }
 

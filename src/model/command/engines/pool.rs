@@ -64,34 +64,6 @@ pub enum PoolCommand {
     },
 }
 
-impl PoolCommand {
-    /// See [`Command::since`](crate::command::Command::since).
-    pub(in crate::command) fn since(&self) -> u16 {
-        match self {
-            Self::Step {
-                step: PoolStep::FailOver(_),
-                ..
-            } => 4,
-            Self::Create { spec, .. } | Self::Update { spec, .. } if spec.shm_bytes > 0 => 3,
-            Self::SetImagePolicy { policy, .. } if policy.needs_v3() => 3,
-            Self::MoveProject { .. }
-            | Self::Step {
-                step: PoolStep::Prepared(_) | PoolStep::ClaimVolumes(_),
-                ..
-            } => 3,
-            Self::Create { spec, .. } | Self::Update { spec, .. } if !spec.volumes.is_empty() => 2,
-            Self::Step {
-                step: PoolStep::AddSuccessor { .. } | PoolStep::Replace(_) | PoolStep::Blocked(_),
-                ..
-            }
-            | Self::SetImagePolicy { .. }
-            | Self::CreateForImage { .. }
-            | Self::DeleteUnused(_) => 2,
-            Self::Create { .. } | Self::Update { .. } | Self::Delete { .. } | Self::Step { .. } => 1,
-        }
-    }
-}
-
 /// What the leader does to a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PoolStep {

@@ -59,12 +59,6 @@ named!(
 );
 
 impl Commit {
-    /// Whether it sets a timer that managers before cluster version 3 cannot evaluate.
-    pub fn has_v3_timer(&self) -> bool {
-        let mut rules = self.set_timers.iter().flat_map(|timer| &timer.repeat);
-        rules.any(|rule| rule.needs_v3())
-    }
-
     /// Validates everything that does not depend on the cluster's state, and drops acknowledgements of transient messages.
     ///
     /// # Errors

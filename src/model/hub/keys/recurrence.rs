@@ -68,12 +68,12 @@ pub struct Occurrence {
     pub next: Option<Timestamp>,
 }
 
-/// With `open_steps`, it accepts a step without a full range, such as `0/15` or `/15`.
-fn parser(open_steps: bool) -> CronParser {
+/// The parser accepts a step without a full range, such as `0/15` or `/15`.
+fn parser() -> CronParser {
     CronParser::builder()
         .year(Year::Disallowed)
         .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .sloppy_ranges(open_steps)
+        .sloppy_ranges(true)
         .build()
 }
 
@@ -127,7 +127,7 @@ impl Calendar {
         if expression.len() > MAX_CRON_BYTES {
             return Err(invalid("it has more than 200 bytes"));
         }
-        let cron = parser(true).parse(expression);
+        let cron = parser().parse(expression);
         let cron = cron.map_err(|why| invalid(&why.to_string()))?;
         let zone = TimeZone::get(timezone).ok().filter(|zone| !zone.is_unknown());
         let zone = zone.ok_or_else(|| {
@@ -170,15 +170,6 @@ impl Recurrence {
                 first.map(drop).ok_or_else(never)
             }
         }
-    }
-
-    /// Whether managers before cluster version 3 cannot parse it. As leaders they would end the schedule without an error.
-    pub(crate) fn needs_v3(&self) -> bool {
-        let Self::Cron { expression, .. } = self else {
-            return false;
-        };
-        let parses = |open_steps| parser(open_steps).parse(expression).is_ok();
-        expression.contains('/') && !parses(false) && parses(true)
     }
 
     /// The first occurrence after `time`.
@@ -303,13 +294,13 @@ mod tests {
     }
 
     #[test]
-    fn a_step_without_a_full_range_works_from_cluster_version_3() {
-        for (minutes, next, since) in [
-            ("0/15", 30, 3),
-            ("5/15", 35, 3),
-            ("1,/15", 30, 3),
-            ("*/15", 30, 2),
-            ("5-59/15", 35, 2),
+    fn a_step_without_a_full_range_works() {
+        for (minutes, next) in [
+            ("0/15", 30),
+            ("5/15", 35),
+            ("1,/15", 30),
+            ("*/15", 30),
+            ("5-59/15", 35),
         ] {
             let expression = format!("{minutes} * * * *");
             let rule = cron(&expression, "UTC");
@@ -318,9 +309,6 @@ mod tests {
                 rule.next_after(Timestamp(20 * 60_000)),
                 Some(Timestamp(next * 60_000))
             );
-            let job = serde_json::json!({"name": "a", "command": "x", "kind": "job", "schedule": {"cron": expression}});
-            let job: crate::AgentSpec = serde_json::from_str(&job.to_string()).unwrap();
-            assert_eq!(job.since(), since, "{minutes}");
         }
     }
 

@@ -16,7 +16,7 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(3);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks whether a manager orders for these hosts from this directory. Managers before version 0.3 reject it.
+/// Asks whether a manager orders for these hosts from this directory.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct OrdersRequest {
     hosts: GatewayHosts,

@@ -174,11 +174,6 @@ impl Supervisor {
         if let Some((server, settings)) = self.server.as_ref().zip(settings.clone()) {
             server.configure(settings);
         }
-        if config.acme_hosts().is_some() && !self.deps.consensus.objects().is_v3() {
-            problems.push(
-                "cannot get certificates before cluster version 3: run `quorate cluster finalize`".into(),
-            );
-        }
         problems.extend(self.disagreeing.borrow().iter().copied().map(agreement::describe));
         let gateway = &config.gateway;
         self.publish(Listening {

@@ -69,7 +69,7 @@ pub async fn upgrade_data(
     }
     files::make_dir(&staging).map_err(failed)?;
     let built = build(&managers, lost, &staging, fatal).await;
-    let state = built.inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
+    let (state, revision) = built.inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
     fs::rename(&staging, to).map_err(failed)?;
     File::open(parent)
         .and_then(|dir| dir.sync_all())
@@ -78,7 +78,7 @@ pub async fn upgrade_data(
         .into_iter()
         .map(|old| (old.id, old.dir, dir_of(to, old.id)));
     Ok(Upgraded {
-        revision: state.revision() - 1,
+        revision,
         state,
         dirs: dirs.collect(),
     })
@@ -109,13 +109,17 @@ fn staging_for(to: &Path, old: &[PathBuf]) -> Result<(PathBuf, PathBuf), Upgrade
     Ok((parent, staging))
 }
 
+/// Returns the new state, and the last revision of the old cluster.
 async fn build(
     managers: &[OldManager],
     lost: &[ManagerId],
     root: &Path,
     fatal: Fatal,
-) -> Result<State, UpgradeError> {
-    let cluster = legacy::convert(managers, lost, root).map_err(UpgradeError::Read)?;
+) -> Result<(State, Revision), UpgradeError> {
+    let mut cluster = legacy::convert(managers, lost, root).map_err(UpgradeError::Read)?;
+    // The conversion counts as one entry.
+    let revision = cluster.state.revision() - 1;
+    cluster.state.raise_to_floor();
     cluster.state.check().map_err(failed)?;
     for manager in managers {
         let dir = dir_of(root, manager.id);
@@ -123,7 +127,7 @@ async fn build(
         verify(&cluster, manager.id, &dir, fatal.clone()).await?;
     }
     File::open(root).and_then(|dir| dir.sync_all()).map_err(failed)?;
-    Ok(cluster.state)
+    Ok((cluster.state, revision))
 }
 
 async fn write(cluster: &Converted, old: &OldManager, dir: &Path, fatal: Fatal) -> Result<(), UpgradeError> {

@@ -36,7 +36,7 @@ use crate::{
     liveness::boot_instant::BootInstant,
     model::{
         ContainerId, Revision,
-        session::{DETACHED_VERSION, FromManager, FromRunner, LIST_PART, TAILS_VERSION, spoken},
+        session::{FromManager, FromRunner, LIST_PART, spoken},
     },
     process::output::TailUpload,
     security,
@@ -62,8 +62,7 @@ pub(crate) struct Session<'a> {
     /// What the runner finds when it looks at its container.
     found: LatestHostInfo,
     samples: sampler::Latest,
-    /// `None` if the manager is too old to retain output.
-    output: Option<TailUpload>,
+    output: TailUpload,
     has_telemetry: bool,
     arriving: IncomingList,
     renewal: Renewal,
@@ -143,7 +142,7 @@ impl<'a> Session<'a> {
             told,
             found,
             samples: runner.sampling.latest.clone(),
-            output: (version >= TAILS_VERSION).then(|| runner.facilities.tails.connect()),
+            output: runner.facilities.tails.connect(),
             has_telemetry: false,
             arriving: IncomingList::default(),
             renewal: Renewal::new(request, renew_at, opinion),
@@ -159,11 +158,11 @@ impl<'a> Session<'a> {
     /// have ended.
     pub(crate) async fn serve(mut self, shutdown: &CancellationToken) -> Result<(), SessionError> {
         let end = self.serve_until_over(shutdown).await;
-        let dialer = self.dialer();
-        let may_detach = dialer.facilities.uplink.protocol() >= DETACHED_VERSION;
-        match end.as_ref().is_err_and(SessionError::is_transient) && may_detach {
-            true => self.runner.streams.detach(&dialer, self.runner.managers.all()),
-            false => self.runner.streams.close(),
+        if end.as_ref().is_err_and(SessionError::is_transient) {
+            let dialer = self.dialer();
+            self.runner.streams.detach(&dialer, self.runner.managers.all());
+        } else {
+            self.runner.streams.close();
         }
         if let Some(stopping) = self.stopping.take() {
             // The agents' own tasks were awaited in it; what failed there was logged.
@@ -203,7 +202,7 @@ impl<'a> Session<'a> {
                 _ = self.reports.changed(), if room => self.tell()?,
                 Ok(()) = self.found.changed(), if room => self.tell_found()?,
                 Ok(()) = self.samples.changed(), if room => self.tell_sample()?,
-                Some(chunks) = TailUpload::next(&mut self.output), if room => {
+                Some(chunks) = self.output.next(), if room => {
                     self.link.push(&FromRunner::Output(chunks))?;
                 }
                 () = lease.ended(), if held => return Err(SessionError::Lapsed(self.fence_after)),
@@ -315,7 +314,7 @@ impl<'a> Session<'a> {
                 Ok(())
             }
             FromManager::OutputAck => {
-                self.output.iter().for_each(TailUpload::acknowledge);
+                self.output.acknowledge();
                 Ok(())
             }
             FromManager::Prefer { manager } => {

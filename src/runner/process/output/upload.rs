@@ -296,9 +296,9 @@ pub(crate) struct TailUpload {
 }
 
 impl TailUpload {
-    /// Waits for the next batch to send. It is cancel safe, and returns `None` in a session without an upload.
-    pub async fn next(upload: &mut Option<Self>) -> Option<Vec<TailChunk>> {
-        upload.as_mut()?.batches.recv().await
+    /// Waits for the next batch to send. It is cancel safe.
+    pub async fn next(&mut self) -> Option<Vec<TailChunk>> {
+        self.batches.recv().await
     }
 
     pub fn acknowledge(&self) {
@@ -336,8 +336,8 @@ mod tests {
     }
 
     /// The placement and the first line of each chunk in the next batch.
-    async fn next(upload: &mut Option<TailUpload>) -> Vec<(u64, u64)> {
-        let batch = timeout(WAIT, TailUpload::next(upload)).await.unwrap().unwrap();
+    async fn next(upload: &mut TailUpload) -> Vec<(u64, u64)> {
+        let batch = timeout(WAIT, upload.next()).await.unwrap().unwrap();
         assert!(batch.iter().map(TailChunk::weight).sum::<usize>() <= MAX_TAIL_BATCH_BYTES);
         batch
             .iter()
@@ -351,15 +351,15 @@ mod tests {
         let uploader = TailUploader::new(logs.path().into());
         let mut print = watched(&uploader, 1);
         print(3, 10);
-        assert_eq!(next(&mut Some(uploader.connect())).await, [(1, 1)]);
-        let mut upload = Some(uploader.connect());
+        assert_eq!(next(&mut uploader.connect()).await, [(1, 1)]);
+        let mut upload = uploader.connect();
         assert_eq!(next(&mut upload).await, [(1, 1)]);
-        upload.as_ref().unwrap().acknowledge();
+        upload.acknowledge();
         uploader.flushed(None, WAIT).await;
         print(1, 10);
         assert_eq!(next(&mut upload).await, [(1, 4)]);
         uploader.release(PlacementId(1));
-        upload.as_ref().unwrap().acknowledge();
+        upload.acknowledge();
         uploader.flushed(None, WAIT).await;
         assert!(uploader.queue().sources.is_empty());
     }
@@ -372,10 +372,10 @@ mod tests {
             watched(&uploader, number)(10, 16 << 10);
         }
         uploader.expedite(PlacementId(3));
-        let mut upload = Some(uploader.connect());
+        let mut upload = uploader.connect();
         for expected in [(3, 1), (1, 1), (2, 1), (3, 3)] {
             assert_eq!(next(&mut upload).await, [expected]);
-            upload.as_ref().unwrap().acknowledge();
+            upload.acknowledge();
         }
     }
 }

@@ -28,7 +28,6 @@ fn a_namespace_needs_version_3_a_free_name_and_bounded_lists() {
     let mut early = StateFixture::default().at_version(2);
     assert_rejected(early.put_namespace("shop", json!({})), "finalize");
     let token = creating_token(2, Role::Viewer, "shop");
-    assert_eq!(token.since(), 3);
     assert_rejected(early.apply(token), "no namespace `shop`");
 
     let mut bench = StateFixture::new();

@@ -329,11 +329,10 @@ fn events_and_the_audit_log_name_the_stop() {
 }
 
 #[test]
-fn the_encoding_stays_and_needs_cluster_version_2() {
+fn the_encoding_stays() {
     let commands = [
         ("stop", stop_command(1, "team=x", "why")),
         ("resume", resume_command(1)),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 2));
     stays("tests/golden/emergency.txt", commands);
 }

@@ -199,14 +199,13 @@ fn an_update_leaves_a_run_that_starts_at_most_once_and_a_restart_replaces_it() {
 }
 
 #[test]
-fn at_most_once_needs_version_4_a_new_runner_and_a_job_that_is_not_running() {
+fn at_most_once_needs_a_new_runner_and_a_job_that_is_not_running() {
     let mut bench = running(json!({}));
     let spec = AgentSpec {
         at_most_once: true,
         ..(*bench.state.agent(AgentId(1)).unwrap().spec).clone()
     };
     let update = changing(1, AgentEdit::Update(spec.into()));
-    assert_eq!(update.since(), 4);
     assert!(bench.apply(update.clone()).is_err());
     bench.say(1, 1, success(&bench)).unwrap();
     bench.apply(update).unwrap();

@@ -141,7 +141,6 @@ fn stopping_a_job_ends_its_run_and_starting_it_resumes_only_the_schedule() {
     let command = Command::Agent(AgentCommand::Run(later.due_runs()));
     bench.apply(command.clone()).unwrap();
     assert_eq!(bench.runs().len(), 1, "a run must not start early");
-    assert_eq!(command.since(), 2);
     stays("tests/golden/runs.txt", [("run", command)]);
 }
 

@@ -322,7 +322,7 @@ fn a_save_outside_the_history_names_the_nearest_and_changes_nothing() {
 }
 
 #[test]
-fn the_commands_need_version_4_and_keep_their_encoding() {
+fn the_commands_keep_their_encoding() {
     let commands = [
         ("restore-version", restoring(SaveChoice::Version(300))),
         ("restore-time", restoring(SaveChoice::At(Timestamp(300)))),
@@ -335,6 +335,5 @@ fn the_commands_need_version_4_and_keep_their_encoding() {
             .into(),
         ),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 4));
     crate::model::golden::stays("tests/golden/history.txt", commands);
 }

@@ -285,8 +285,7 @@ fn the_loss_of_a_needed_blob_is_recorded_once_and_survives_a_snapshot() {
 }
 
 #[test]
-fn recording_losses_needs_version_2_and_keeps_its_encoding() {
+fn recording_losses_keeps_its_encoding() {
     let command = record_losses(&[1], &[2]);
-    assert_eq!(command.since(), 2);
     crate::model::golden::stays("tests/golden/losses.txt", [("record-losses", command)]);
 }

@@ -311,7 +311,6 @@ fn the_commands_and_tables_of_saves_keep_their_encoding() {
     ];
     let mut encoded = std::collections::BTreeMap::new();
     for (name, command) in commands {
-        assert_eq!(command.since(), 4);
         encoded.insert(name.to_owned(), postcard::to_stdvec(&command).unwrap());
         // An operator cannot write while the replica is placed.
         assert_eq!(bench.apply(command).is_err(), name.ends_with("archive"), "{name}");

@@ -82,7 +82,7 @@ fn the_backups_before_each_loss_of_a_blob_are_protected() {
 }
 
 #[test]
-fn the_commands_keep_their_encoding_and_need_version_3() {
+fn the_commands_keep_their_encoding() {
     let upload = BackupUpload {
         name: "name".into(),
         id: "id".into(),
@@ -94,6 +94,5 @@ fn the_commands_keep_their_encoding_and_need_version_3() {
         ("saved", saved(8, 1)),
         ("failed", failed(9)),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 3));
     stays("tests/golden/backups.txt", commands);
 }

@@ -81,13 +81,12 @@ fn a_rejected_change_of_settings_stores_nothing() {
 }
 
 #[test]
-fn commands_for_settings_keep_their_encoding_and_need_version_3() {
+fn commands_for_settings_keep_their_encoding() {
     let changes = vec![
         ("a.key", SettingChange::Secret(sealed(1))),
         ("a.old", SettingChange::Unset),
         ("a.text", SettingChange::Plain("text".into())),
     ];
     let commands = [("change", change(changes)), ("reseal", reseal(7, 1))];
-    assert!(commands.iter().all(|(_, command)| command.since() == 3));
     stays("tests/golden/settings.txt", commands);
 }

@@ -252,7 +252,7 @@ fn only_its_own_runner_reports_the_activity_of_a_replica() {
     let commands =
         [("activity", report), ("wake", wake), ("reduce", reduce)].map(|(name, one)| (name, command(one)));
     for (_, command) in &commands {
-        assert_eq!((bench.apply(command.clone()).is_ok(), command.since()), (true, 2));
+        bench.apply(command.clone()).unwrap();
     }
     assert_eq!(bench.awake(), [1]);
     stays("tests/golden/sleep.txt", commands);
@@ -274,7 +274,6 @@ fn invalid_settings_are_rejected() {
         let mut fields = fields;
         (fields["name"], fields["command"]) = ("a".into(), "x".into());
         let spec: AgentSpec = serde_json::from_value(fields).unwrap();
-        assert_eq!(spec.since(), 2);
         assert!(spec.check().unwrap_err().to_string().contains(words), "{words}");
     }
 }

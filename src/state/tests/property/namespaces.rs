@@ -228,9 +228,8 @@ fn examples() -> Vec<(&'static str, Command)> {
 }
 
 #[test]
-fn the_new_commands_wait_for_version_3_and_keep_their_encoding() {
+fn the_commands_keep_their_encoding() {
     let by_member = |(name, command): (&'static str, Command)| {
-        assert_eq!(command.since(), 3, "{name}");
         (
             name,
             Proposal {

@@ -22,10 +22,9 @@ use crate::{
     project::spec::merge,
 };
 
-/// The cluster's version, policy and agents.
+/// The cluster's policy and agents.
 #[derive(Default)]
 pub(crate) struct Cluster {
-    pub is_v3: bool,
     pub policy: Option<ImagePolicy>,
     /// The architecture that images must have, if the cluster reports it.
     pub architecture: Option<String>,
@@ -83,15 +82,9 @@ impl Fitting<'_> {
 
     /// The command with which an admin gives the policy these flags.
     fn remedy(&self, flags: &str) -> String {
-        match (self.cluster.is_v3, &self.cluster.policy) {
-            (false, _) => {
-                "this needs cluster version 3: upgrade the managers, then run `quorate cluster finalize`"
-                    .into()
-            }
-            (true, None) => {
-                format!("an admin can allow this with `quorate pool images --allow PATTERN {flags}`")
-            }
-            (true, Some(_)) => format!("an admin can allow this with `quorate pool images {flags}`"),
+        match self.cluster.policy {
+            None => format!("an admin can allow this with `quorate pool images --allow PATTERN {flags}`"),
+            Some(_) => format!("an admin can allow this with `quorate pool images {flags}`"),
         }
     }
 
@@ -204,21 +197,14 @@ impl Fitting<'_> {
             .policy
             .as_ref()
             .and_then(|policy| policy.network.as_ref());
-        let remedy = match network {
-            _ if !self.cluster.is_v3 => self.remedy(""),
-            Some(network) if network.as_str() == "host" => {
-                // Its ports are those of the machine anyway.
-                self.request.container.publish.clear();
-                "the image policy's network is `host`, so use the machine's address".into()
-            }
-            _ => return,
-        };
+        if network.is_none_or(|network| network.as_str() != "host") {
+            return;
+        }
+        // Its ports are those of the machine anyway.
+        self.request.container.publish.clear();
         if !std::mem::take(&mut self.request.container.aliases).is_empty() {
-            self.note(
-                Warning,
-                "networks",
-                &format!("other services cannot reach it by name; {remedy}"),
-            );
+            let text = "other services cannot reach it by name; the image policy's network is `host`, so use the machine's address";
+            self.note(Warning, "networks", text);
         }
     }
 
@@ -260,13 +246,6 @@ impl Fitting<'_> {
     }
 
     fn finish(&mut self) {
-        if !self.cluster.is_v3 {
-            if !std::mem::take(&mut self.spec.depends_on).is_empty() {
-                let text = format!("services start in no particular order; {}", self.remedy(""));
-                self.note(Warning, "depends_on", &text);
-            }
-            return;
-        }
         if self.request.needs_health && self.spec.health.is_none() && self.request.build.is_none() {
             let text = "is missing, so the services that wait for it to be healthy start as soon as it runs; add one";
             self.note(Warning, "healthcheck", text);

@@ -87,9 +87,6 @@ impl Fitting<'_> {
             let consequence = format!("{} is not mounted", one.target);
             let is_needed = one.kind != MountKind::Tmpfs && !TIME_ZONE_FILES.contains(&one.source.as_str());
             let severity = if is_needed { Unsupported } else { Warning };
-            if !self.cluster.is_v3 {
-                return self.allows(Grant::ImageUser, severity, "volumes", &consequence);
-            }
             one.needed_grants()
                 .all(|grant| self.allows(grant, severity, "volumes", &consequence))
         });
@@ -152,7 +149,7 @@ impl Fitting<'_> {
 
         let mut secrets = std::mem::take(&mut self.request.container.secrets);
         secrets.retain(|path, _| {
-            (self.cluster.is_v3 && is_default_secret_path(path))
+            is_default_secret_path(path)
                 || self.allows(
                     Grant::ImageUser,
                     Unsupported,

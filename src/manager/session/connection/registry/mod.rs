@@ -27,10 +27,7 @@ use tokio::{
 use super::open::SessionParams;
 use crate::{
     consensus::Consensus,
-    model::{
-        Container, ContainerId, ObjectKind, PlacementId, Revision, RoundTrip, Tables,
-        session::DETACHED_VERSION,
-    },
+    model::{Container, ContainerId, ObjectKind, PlacementId, Revision, RoundTrip, Tables},
     session::{
         agents::report_window::ReportWindow,
         streams::{OpenError, Slot},
@@ -58,8 +55,6 @@ pub(in crate::session) struct Handle {
     pub boot: u64,
     /// The revision at which the session was opened.
     pub opened: Revision,
-    /// Whether the runner keeps its stream connection when the session closes.
-    pub may_detach: bool,
     wake: Notify,
     /// The latest heartbeat that was counted, and the lease that came of it.
     counted: Mutex<(u64, Duration)>,
@@ -114,7 +109,6 @@ impl Handle {
             container,
             boot,
             opened: 0,
-            may_detach: false,
             wake: Notify::new(),
             counted: Mutex::default(),
             trip: AtomicU64::new(0),
@@ -131,7 +125,6 @@ impl Handle {
     pub(super) fn with(self, terms: &SessionParams) -> Self {
         Self {
             opened: terms.opened,
-            may_detach: terms.version >= DETACHED_VERSION,
             ..self
         }
     }
@@ -286,12 +279,10 @@ impl SessionRegistry {
     }
 
     /// Redirects up to `count` runners to another manager. They are chosen at random, because some may not reach it. A runner with
-    /// open streams is chosen only for a drain, and only if its calls survive the move.
+    /// open streams is chosen only for a drain.
     pub(in crate::session) fn send_to(&self, manager: &str, count: usize, is_drain: bool) {
         let sessions = self.with(|sessions| sessions.clone());
-        let free = sessions
-            .values()
-            .filter(|one| is_drain && one.may_detach || !one.streams.is_used());
+        let free = sessions.values().filter(|one| is_drain || !one.streams.is_used());
         for handle in free.choose_multiple(&mut rand::rng(), count) {
             *handle.preferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager.to_owned());
             handle.wake.notify_one();

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     command::Rejection,
     model::{
-        session::{DETACHED_VERSION, FromManager, PlacementReport},
+        session::{FromManager, PlacementReport},
         whole_millis,
     },
     session::{
@@ -103,7 +103,7 @@ impl<'a> Session<'a> {
             core,
             handle,
             author,
-            lists: Lists::new(terms.version),
+            lists: Lists::default(),
             managers: core.managers.subscribe(),
             terms,
             channel,
@@ -281,7 +281,7 @@ impl<'a> Session<'a> {
             }
             self.push(&FromManager::HeartbeatAck { seq })?;
         }
-        if let Some(frame) = self.telemetry.next(self.core, self.terms.version) {
+        if let Some(frame) = self.telemetry.next(self.core) {
             self.push(&frame)?;
         }
         let may_begin = turn.is_some() || self.lists.begun() && !self.lists.under_way();
@@ -304,7 +304,7 @@ impl<'a> Session<'a> {
         if self.output.take_acknowledgement() {
             self.push(&FromManager::OutputAck)?;
         }
-        if self.managers.borrow_and_update().has_changed() && self.terms.version >= DETACHED_VERSION {
+        if self.managers.borrow_and_update().has_changed() {
             let addresses = self.managers.borrow().clone();
             self.push(&FromManager::Managers { addresses })?;
         }

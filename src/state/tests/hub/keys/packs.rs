@@ -132,7 +132,6 @@ fn commands_and_snapshots_stay_readable() {
         ),
     ];
     let commands = commands.map(|(name, command)| (name, Command::Hub(command)));
-    assert!(commands.iter().all(|(_, command)| command.since() == 2));
     stays("tests/golden/keys.txt", commands);
 
     let recorded = golden(

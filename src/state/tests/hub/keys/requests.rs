@@ -101,7 +101,7 @@ fn a_cancelled_request_commits_nothing_and_a_finished_one_is_kept_for_an_hour() 
 }
 
 #[test]
-fn the_commands_for_slow_work_need_version_3_and_keep_their_encoding() {
+fn the_commands_for_slow_work_keep_their_encoding() {
     let update = |mut spec: Value| {
         (spec["name"], spec["command"], spec["keyed"]) = ("a2".into(), "x".into(), true.into());
         changing(2, AgentEdit::Update(serde_json::from_value(spec).unwrap()))
@@ -116,6 +116,5 @@ fn the_commands_for_slow_work_need_version_3_and_keep_their_encoding() {
         ("drain", update(json!({"drain_seconds": 0}))),
         ("retry", update(json!({"retry": {}}))),
     ];
-    assert!(commands.iter().all(|(_, command)| command.since() == 3));
     stays("tests/golden/requests.txt", commands);
 }
