@@ -9,43 +9,42 @@ from typing import Any
 from cluster import PATIENCE, until
 
 from quorate import AsyncAgent, Response, Unavailable
-from quorate._aio import CALLS, WAITING_CALLS
+from quorate._aio import WAITING_CALLS
 from quorate._http import Call, Transport, encode
 from quorate._local import fake_runner
 from quorate._threads import pause
 
 
 class Runner(Transport):
-    def __init__(self, max_connections: int | None) -> None:
+    def __init__(self) -> None:
         super().__init__(["test"], "", patience=0, silence=0)
-        self.max_connections = max_connections
         self.posts: list[Any] = []
 
     def call(self, call: Call) -> Response:
         if call.body:
             self.posts.append(post := json.loads(call.body))
             pause(3600 if post["to"] == "slow" else 0)
-        return Response(200, HTTPMessage(), encode({"max_connections": self.max_connections, "from": "quick"}))
+        return Response(200, HTTPMessage(), encode({"from": "quick"}))
 
 
 class Limits(unittest.IsolatedAsyncioTestCase):
-    async def start(self, max_connections: int | None, waiting: int) -> None:
+    async def start(self, waiting: int) -> None:
         asyncio.get_running_loop().set_debug(False)
-        self.runner = Runner(max_connections)
+        self.runner = Runner()
         fake_runner.set(self.runner)
         self.agent = AsyncAgent()
         self.slow = [asyncio.create_task(self.agent.request("slow", timeout=3600)) for _ in range(waiting)]
         await asyncio.to_thread(until, "all are sent", lambda: len(self.runner.posts) == waiting)
 
     async def test_waiting_requests_block_neither_another_request_nor_other_calls(self) -> None:
-        await self.start(512, WAITING_CALLS - 1)
+        await self.start(WAITING_CALLS - 1)
         self.assertEqual((await self.agent.request("quick", timeout=PATIENCE)).sender, "quick")
         self.slow.append(asyncio.create_task(self.agent.request("slow", timeout=3600)))
         await asyncio.to_thread(until, "it is sent", lambda: self.runner.posts[-1]["to"] == "slow")
         await asyncio.wait_for(self.agent.send("quick"), PATIENCE)
 
-    async def test_a_timeout_includes_the_queue_of_an_older_runner(self) -> None:
-        await self.start(None, CALLS)
+    async def test_a_timeout_includes_the_queue(self) -> None:
+        await self.start(WAITING_CALLS)
         cancelled, patient = (asyncio.create_task(self.agent.request("quick", timeout=3600)) for _ in range(2))
         for call in (self.agent.request, self.agent.call):
             with self.assertRaises(Unavailable):
@@ -53,5 +52,5 @@ class Limits(unittest.IsolatedAsyncioTestCase):
         cancelled.cancel()
         self.slow[0].cancel()
         await asyncio.wait_for(patient, PATIENCE)
-        [sent] = self.runner.posts[CALLS:]
+        [sent] = self.runner.posts[WAITING_CALLS:]
         self.assertLess(sent["ttl_seconds"], 3600)

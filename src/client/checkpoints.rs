@@ -97,16 +97,8 @@ impl Client {
         agent: &str,
         page: &Page,
     ) -> Result<List<CheckpointView>, ClientError> {
-        match self
-            .json(page.on(Outgoing::read(path(agent)).query("digests", Some(false))))
+        self.json(page.on(Outgoing::read(path(agent)).query("digests", Some(false))))
             .await
-        {
-            // A manager before version 0.4 does not know the parameter.
-            Err(ClientError::Refused(problem)) if problem.status == 400 => {
-                self.checkpoints(agent, page).await
-            }
-            listed => listed,
-        }
     }
 
     /// The bytes of a checkpoint, verified. `progress` hears how many have come.

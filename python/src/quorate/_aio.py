@@ -24,12 +24,11 @@ B = TypeVar("B")
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Calls of one object at a time; others are queued. An older runner accepts 64 connections, and the agent's life needs some.
+# Calls of one object at a time; others are queued.
 CALLS = 48
 # Calls that wait for another party have these places instead, so that they do not hold up the other calls.
+# A runner accepts 512 connections of a process, which leaves room for its commits, output, reads and life.
 WAITING_CALLS = 384
-# The connections that an agent needs apart from those: for its calls, commits, output, reads and life.
-OTHER_CONNECTIONS = 128
 
 
 class _Twin(Generic[B]):
@@ -37,23 +36,12 @@ class _Twin(Generic[B]):
         self.blocking = blocking
         """The same calls for code that runs on a thread."""
         self._calls = asyncio.Semaphore(CALLS)
-        self._waiting_calls: asyncio.Semaphore | None = None
-        self._sizing = asyncio.Lock()
-
-    async def _has_spare_connections(self) -> bool:
-        return True
-
-    async def _take_waiting_place(self) -> asyncio.Semaphore:
-        async with self._sizing:
-            if not self._waiting_calls:
-                self._waiting_calls = asyncio.Semaphore(WAITING_CALLS) if await self._has_spare_connections() else self._calls
-        await self._waiting_calls.acquire()
-        return self._waiting_calls
+        self._waiting_calls = asyncio.Semaphore(WAITING_CALLS)
 
     @asynccontextmanager
     async def _waiting_place(self, timeout: float | None) -> AsyncIterator[None]:
         # Before Python 3.12, `asyncio.wait_for` can swallow a cancellation.
-        taking = asyncio.ensure_future(self._take_waiting_place())
+        taking = asyncio.ensure_future(self._waiting_calls.acquire())
         try:
             await asyncio.wait([taking], timeout=timeout)
             if not taking.done():
@@ -62,7 +50,7 @@ class _Twin(Generic[B]):
             yield
         finally:
             if not taking.cancel() and not taking.cancelled() and not taking.exception():
-                taking.result().release()
+                self._waiting_calls.release()
 
 
 def _awaited(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]:
@@ -94,10 +82,6 @@ def _waiting(method: Callable[Concatenate[B, P], R]) -> Callable[Concatenate[Any
 class _AsyncLocalApi(_Twin[LocalApi]):
     def __init__(self) -> None:
         super().__init__(LocalApi())
-
-    async def _has_spare_connections(self) -> bool:
-        identity = await off_loop(self.blocking.identity)
-        return (identity.max_connections or 0) >= WAITING_CALLS + OTHER_CONNECTIONS
 
     send = _awaited(LocalApi.send)
     batch = _awaited(LocalApi.batch)

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from ._worker import Worker
 
 MAX_CONCURRENCY = 1000
-# An older runner accepts 64 connections of a process, and the handlers' own calls may use 48.
 CONCURRENT_COMMITS = 8
 CONCURRENT_OUTPUTS = 32
 # The interval at which running HTTP requests are checked for a cancellation, in seconds.

@@ -58,7 +58,7 @@ class Identity:
     retry: Mapping[str, int] | None = field(default=None, hash=False)
     """The spec's `retry`, if it has one."""
     max_connections: int | None = None
-    """The connections that the runner accepts from this process. An older runner does not report it, and accepts 64."""
+    """The connections that the runner accepts from this process."""
 
 
 @dataclass(frozen=True)

@@ -208,11 +208,7 @@ pub(crate) async fn save_context(
     } else {
         None
     };
-    let scope = match client.identity().await {
-        // An earlier release has neither this route nor namespaces.
-        Err(error) if matches!(error.status(), Some(403 | 404)) => Vec::new(),
-        identity => identity?.namespaces,
-    };
+    let scope = client.identity().await?.namespaces;
     let path = path()?;
     let mut contexts = Contexts::read(&path)?;
     let is_taken = |name: &Name| {

@@ -22,10 +22,6 @@ impl BundleStore for Client {
             .await;
         drop(bar);
         let sent = sent.map_err(|error| match error {
-            UploadError::Request(error) if error.status() == Some(404) => CliError::local(
-                "this cluster does not support bundles",
-                "upgrade its managers, then run `quorate cluster finalize`",
-            ),
             UploadError::Request(error) => error.into(),
             unreadable => CliError::local(error_chain(&unreadable), "deploy again"),
         })?;

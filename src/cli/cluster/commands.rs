@@ -228,7 +228,6 @@ pub(crate) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), C
     match verb {
         ClusterCommand::Status => status(&client.cluster_status().await?, output),
         ClusterCommand::Health { checks } => {
-            // An older manager would reject the parameter `checks`.
             let mut health = client.cluster_health().await?;
             health.select(checks);
             output.rows(&health.checks, &health)?;

@@ -97,9 +97,7 @@ pub(super) fn remarks(status: &ClusterStatus) -> String {
             "healthy voters: {healthy} of {all}, which is not a quorum; run `quorate cluster health` for advice\n"
         );
     }
-    // An older manager asks nobody, and says so of none.
-    let asked = status.managers.iter().any(|manager| manager.answered);
-    for manager in status.managers.iter().filter(|_| asked) {
+    for manager in &status.managers {
         let (id, Some(applied)) = (manager.id, manager.applied) else {
             continue;
         };

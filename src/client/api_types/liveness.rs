@@ -47,7 +47,7 @@ pub struct LivenessWindows {
     #[schema(minimum = 2000, maximum = 86_400_000)]
     pub breaker_within_millis: u64,
     /// Whether the open circuit breaker stops failover until it is lifted, instead of slowing it down. A request without this field
-    /// keeps the current value, and a response omits it if it is false. It needs cluster version 3; before, the breaker always holds.
+    /// keeps the current value, and a response omits it if it is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker_hold: Option<bool>,
 }

@@ -52,7 +52,7 @@ pub(super) fn check_is_original(
     let manager = read_json::<ManagerAddress>(&host.data_dir(Service::Manager)?.join("address.json"));
     let is_here = match &runner.start_lock {
         Some(lock) => lock_id(&dir).as_ref() == Some(lock),
-        // Managers before version 0.4 do not show the lock.
+        // The runner has not reported a lock.
         None => start.claim == 0 && is_running(&dir),
     };
     // A copy that boots while its original is off has the latest runner, but the cluster does not accept its manager's address.

@@ -30,7 +30,7 @@ pub(crate) trait Inventory {
 
     async fn all_pools(&self) -> Result<Vec<PoolView>, ClientError>;
 
-    /// The architecture of the containers that the managers create, by Docker's name. Managers before 0.4 do not report it.
+    /// The architecture of the containers that the managers create, by Docker's name.
     async fn architecture(&self) -> Result<Option<String>, ClientError>;
 }
 
@@ -251,7 +251,6 @@ fn can_host(container: &ContainerView, wanted: &Wanted<'_>) -> bool {
     matches!(container.state, ContainerState::Ready | ContainerState::Suspect)
         && container.cordoned.is_none()
         && container.drain.is_none()
-        && !container.capabilities.has_old_runner()
         && container.labels.get(IMAGE_LABEL).map(String::as_str) == wanted.image
         && wanted.constraints.failing(fact).is_none()
 }

@@ -88,9 +88,8 @@ export const createToken = {
       name: values.name,
       role: values.role,
       expires_in_seconds: LIFETIMES[values.expires].seconds,
-      // Older managers reject these fields.
-      ...(namespacesOf(values).length ? { namespaces: namespacesOf(values) } : {}),
-      ...(grantsLogs(values) ? { logs: true } : {}),
+      namespaces: namespacesOf(values),
+      logs: grantsLogs(values),
     },
   }),
   result: shownOnce,
@@ -202,8 +201,7 @@ export const createJoinToken = {
       uses: values.uses,
       expires_in_seconds: LIFETIMES[values.expires].seconds,
       labels: Object.fromEntries(labelPairs(values).map(parseLabel)),
-      // Older managers reject the field.
-      ...(allowsEngine(values) ? { engine: true } : {}),
+      engine: allowsEngine(values),
     },
   }),
   result: shownOnce,
