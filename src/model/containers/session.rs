@@ -28,12 +28,6 @@ pub const PROTOCOL: Versions = Versions::between(14, DETAILS_VERSION);
 /// The version from which a report may carry fields beside the text of its reason.
 pub const DETAILS_VERSION: u16 = 15;
 
-/// The version that added the calls for incremental saves.
-pub const SAVES_VERSION: u16 = 14;
-
-/// The version that lets a stream connection outlive its session. It added [`FromRunner::CallsOnly`] and [`FromManager::Managers`].
-pub const DETACHED_VERSION: u16 = 13;
-
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
     let last = PROTOCOL.highest();
