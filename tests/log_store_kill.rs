@@ -9,11 +9,17 @@ use openraft::vote::leader_id_adv::LeaderId;
 use openraft::{Entry, EntryPayload, LogId, Vote};
 use quorate_consensus::log_store::LogStore;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
+
+use self::process::Process;
+
+#[allow(dead_code)] // this program uses a part
+#[path = "support/process.rs"]
+mod process;
 
 openraft::declare_raft_types!(
     pub KillConfig: D = String, R = ()
@@ -189,13 +195,13 @@ impl Promised {
     }
 }
 
-fn spawn(dir: &Path) -> Child {
-    Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child_appender", "--ignored", "--nocapture"])
-        .env(DIR, dir)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap()
+fn spawn(dir: &Path) -> Process {
+    Process::spawn(
+        Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "child_appender", "--ignored", "--nocapture"])
+            .env(DIR, dir)
+            .stdout(Stdio::piped()),
+    )
 }
 
 #[tokio::test]
@@ -205,7 +211,7 @@ async fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
     let mut durable = 0;
     for round in 0..ROUNDS {
         let mut child = spawn(dir.path());
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut lines = child.stdout().lines();
         // From the middle of the open to the middle of a purge.
         let wanted = round * 37 % 200;
         if wanted == 0 {
@@ -215,8 +221,7 @@ async fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
         while promised.lines < until {
             promised.line(&lines.next().expect("the appender ended by itself").unwrap());
         }
-        child.kill().unwrap();
-        child.wait().unwrap();
+        child.kill();
         // What it said before it died counts too.
         lines.for_each(|line| promised.line(&line.unwrap()));
         promised.check(dir.path(), round).await;

@@ -12,9 +12,8 @@ use quorate_model::AgentState;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
+pub use crate::support::QUORATE;
 use crate::support::{Cluster, PATIENCE, runner::Runner, setup::Setup, tools::require_docker};
-
-pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A script that does nothing until it is stopped.
 pub const IDLE: &str = "exec sleep 1000";

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     hub::messages::{JSON, inbox, patient, text},
     manager::{Http, Manager},
-    support::Cluster,
+    support::{Cluster, QUORATE},
 };
 
 async fn activity_when(
@@ -247,7 +247,7 @@ async fn bad_parameters_are_rejected_and_the_command_line_shows_both_tables() {
         (["hub", "traffic"], "topic:news"),
         (["cluster", "activity"], "P99"),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(QUORATE);
         command
             .args(["--endpoint", &manager.endpoint, "--ca"])
             .arg(ca.path());

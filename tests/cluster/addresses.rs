@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use crate::support::{Cluster, ports::Ports, runner::Runner};
+use crate::support::{Cluster, QUORATE, ports::Ports, runner::Runner};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_manager_moves_to_a_new_address_and_a_connected_runner_learns_it() {
@@ -67,7 +67,7 @@ async fn a_saved_context_learns_the_other_managers() {
     let mut cluster = Cluster::start(3).await;
     let home = cluster.bundle();
     let quorate = |line: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(QUORATE);
         command
             .arg("--timeout=30s")
             .args(line.split(' '))

@@ -4,7 +4,7 @@ use std::{
     fs,
     net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Command, Output},
+    process::Output,
     time::Duration,
 };
 
@@ -106,20 +106,7 @@ async fn candidate_of(client: &Client) -> Option<ContainerView> {
 }
 
 fn quorate(cluster: &Cluster, at: usize, words: &[&str]) -> Output {
-    let bundle = cluster.bundle();
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(words)
-        .arg("--timeout=30s")
-        .args([
-            "--endpoint",
-            &format!("https://127.0.0.1:{}", cluster.api_port(at)),
-        ])
-        .arg("--token-file")
-        .arg(bundle.join("admin.token"))
-        .arg("--ca")
-        .arg(bundle.join("ca.pem"))
-        .output()
-        .unwrap()
+    cluster.command(at).args(words).output().unwrap()
 }
 
 /// What reaches a Docker Engine that somebody opened to the network.

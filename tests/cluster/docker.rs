@@ -4,7 +4,7 @@
 //! nobody's delay.
 
 use std::{
-    env, fs, io,
+    fs, io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     process::Command,
     thread,
@@ -19,7 +19,7 @@ use quorate_client::{
 use quorate_model::{ContainerState, EngineState, EventType};
 
 use crate::support::{
-    Cluster, PATIENCE,
+    Cluster, PATIENCE, QUORATE,
     engine::{Behind, Socket},
     figures::show_time,
     tools::require_docker,
@@ -55,8 +55,7 @@ impl Made {
             id,
             containers: Vec::new(),
         };
-        let program = env!("CARGO_BIN_EXE_quorate");
-        docker::make_image(program.as_ref(), &made.tag, cluster.dir.path()).unwrap();
+        docker::make_image(QUORATE.as_ref(), &made.tag, cluster.dir.path()).unwrap();
         docker(&["network", "create", &made.network]).unwrap();
         made
     }

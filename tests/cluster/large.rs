@@ -14,6 +14,7 @@ use crate::support::{
     Cluster, disk_usage,
     figures::{Memory, measuring, percentile, show, show_time},
     played::{self, ManagerAccess, RunnerReport},
+    process,
     runner::Runner,
 };
 
@@ -95,13 +96,8 @@ async fn a_large_stream_breaks_no_session_and_takes_no_more_memory_than_its_cred
 fn children(parent: u32) -> Vec<u32> {
     let processes = fs::read_dir("/proc").unwrap().flatten();
     let ids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    ids.filter(|id| {
-        // One that has ended meanwhile is none.
-        let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-        let after_name = stat.rsplit(") ").next().unwrap_or_default();
-        after_name.split(' ').nth(1) == Some(parent.to_string().as_str())
-    })
-    .collect()
+    ids.filter(|id| process::parent(id.cast_signed()) == Some(parent.cast_signed()))
+        .collect()
 }
 
 async fn running(client: &Client) -> usize {

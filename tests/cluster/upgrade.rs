@@ -16,7 +16,7 @@ use quorate_model::{AgentSpec, AgentState, injected_bugs::PLAYS};
 use tokio::{process::Command, task::JoinHandle, time::timeout};
 
 use crate::support::{
-    Cluster,
+    Cluster, QUORATE,
     load::{Load, all_there},
     runner::Runner,
 };
@@ -130,7 +130,7 @@ async fn deploy_newer(cluster: &Cluster, through: usize) -> Output {
         "name = \"motto\"\ncommand = \"sleep\"\nargs = [\"9\"]\nmotto = \"on\"\n",
     )
     .unwrap();
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    Command::new(QUORATE)
         .args(["--timeout=30s", "agent", "deploy", "-f"])
         .arg(file)
         .env(PLAYS, "next")

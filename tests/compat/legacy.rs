@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -18,7 +18,7 @@ use quorate_state::State;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, runner::Runner};
+use crate::support::{PATIENCE, QUORATE, process::Process, runner::Runner};
 
 const ALL: &str = "--data-dir manager-1 --data-dir manager-2 --data-dir manager-3";
 
@@ -27,16 +27,6 @@ struct Old {
     dir: TempDir,
     /// The old API's last answers, and the tokens.
     expected: Value,
-}
-
-/// A process that is killed when the test ends.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 impl Old {
@@ -56,7 +46,7 @@ impl Old {
     }
 
     fn command(&self, args: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(QUORATE);
         command
             .args(args.split_whitespace())
             .current_dir(&self.dir)
@@ -332,14 +322,8 @@ fn an_upgrade_that_could_lose_writes_is_refused_and_leaves_nothing() {
 #[test]
 fn an_upgrade_that_was_killed_can_be_repeated() {
     let old = Old::unpack();
-    let mut killed = Process(
-        old.command(&format!("cluster upgrade-data {ALL} --to new"))
-            .spawn()
-            .unwrap(),
-    );
-    while !old.path(".new.unfinished-upgrade/manager-1/raft/db").exists()
-        && killed.0.try_wait().unwrap().is_none()
-    {
+    let mut killed = Process::spawn(&mut old.command(&format!("cluster upgrade-data {ALL} --to new")));
+    while !old.path(".new.unfinished-upgrade/manager-1/raft/db").exists() && killed.status().is_none() {
         std::thread::yield_now();
     }
     drop(killed);
@@ -389,7 +373,7 @@ async fn the_converted_cluster_serves_old_tokens_and_runners() {
             "manager --data-dir new/manager-{id} --set adoption.enabled=false {}",
             ports.join(" ")
         );
-        Process(old.command(&args).spawn().unwrap())
+        Process::spawn(&mut old.command(&args))
     });
     let client = |id: u64, token: &str| {
         let builder = Client::builder().endpoint(format!("https://127.13.235.{id}:17700"));

@@ -13,7 +13,7 @@ use quorate_client::{Client, Condition};
 use quorate_model::{AgentSpec, AgentState};
 
 use crate::support::{
-    Cluster,
+    Cluster, QUORATE,
     runner::{Runner, log_of},
     tools::require_root,
 };
@@ -205,7 +205,7 @@ async fn a_runner_that_is_not_root_keeps_agents_from_gaining_anything() {
     fs::set_permissions(dir, Permissions::from_mode(0o711)).unwrap();
     // That user may not enter the directory where it was built.
     let (program, data) = (dir.join("quorate"), dir.join("plain"));
-    fs::copy(env!("CARGO_BIN_EXE_quorate"), &program).unwrap();
+    fs::copy(QUORATE, &program).unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(&data).unwrap();
     chown(&data, Some(USER), Some(USER)).unwrap();

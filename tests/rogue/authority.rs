@@ -1,9 +1,6 @@
 //! What a removed manager knows is worth nothing soon: the cluster's CA and keys are replaced, and nobody notices.
 
-use std::{
-    fs::{self, File},
-    process::{Child, Command, Stdio},
-};
+use std::{fs, process::Command};
 
 use quorate_client::{Client, types::CaView};
 use quorate_model::AgentState;
@@ -15,11 +12,12 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     manager::Copied,
     support::{
-        Cluster,
+        Cluster, QUORATE,
         figures::show_time,
         load::{Load, all_there},
         played::{self, ManagerAccess, connect, ready},
         ports::Ports,
+        process::Process,
         runner::Runner,
     },
 };
@@ -218,13 +216,9 @@ async fn what_a_removed_manager_knows_is_replaced_by_itself() {
 }
 
 /// A manager that is started for a test, and ends with it.
-struct Joined(Child, Ports);
-
-impl Drop for Joined {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+struct Joined {
+    _process: Process,
+    ports: Ports,
 }
 
 impl Joined {
@@ -243,16 +237,14 @@ impl Joined {
             dir.join("join.token"),
         );
         fs::write(dir.join("manager.toml"), config).unwrap();
-        let log = File::create(dir.join("log")).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut command = Command::new(QUORATE);
+        command
             .args(["manager", "--config"])
-            .arg(dir.join("manager.toml"))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        Self(child, ports)
+            .arg(dir.join("manager.toml"));
+        Self {
+            _process: Process::spawn_logged(&mut command, &dir.join("log")),
+            ports,
+        }
     }
 }
 
@@ -266,7 +258,7 @@ async fn another_manager_takes_the_place_of_a_removed_one_at_once() {
     let asked = serde_json::from_value(json!({"role": "manager", "uses": 1})).unwrap();
     let token = client.create_join_token(&asked).await.unwrap();
     let joined = Joined::start(&cluster, &token.token);
-    let api = format!("127.0.0.1:{}", joined.1.first);
+    let api = format!("127.0.0.1:{}", joined.ports.first);
     cluster
         .eventually("the new manager votes", async || {
             let status = client.cluster_status().await;

@@ -1,12 +1,12 @@
 //! Attacks on people: on what they type, what they see, and what is kept for them.
 
 use std::{
-    fs::{self, File},
+    fs,
     io::{Read, Write},
     net::TcpListener,
     os::unix::fs::PermissionsExt,
     path::Path,
-    process::{Child, Command, Output, Stdio},
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -20,44 +20,32 @@ use quorate_model::{
 use crate::{
     engine::{RogueEngine, json},
     support::{
-        Cluster, PATIENCE,
+        Cluster, PATIENCE, QUORATE,
         played::{ManagerAccess, Runner, about, runs},
         ports::Ports,
+        process::Process,
     },
 };
 
 /// A manager without any configuration of its own, which founds a cluster. It ends with the test.
 struct Alone {
-    child: Child,
+    child: Process,
     api: u16,
     _ports: Ports,
-}
-
-impl Drop for Alone {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Alone {
     fn start(dir: &Path) -> Self {
         let ports = Ports::take(3);
-        let log = File::create(dir.join("log")).unwrap();
         let listen = |what, above| format!("{what}.listen=127.0.0.1:{}", ports.first + above);
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut command = Command::new(QUORATE);
+        command
             .args(["manager", "--set", "api.plain=true", "--data-dir"])
             .arg(dir.join("data"))
             .args(["--set", &listen("api", 0), "--set", &listen("peers", 1)])
-            .args(["--set", &listen("sessions", 2)])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
+            .args(["--set", &listen("sessions", 2)]);
         Self {
-            child,
+            child: Process::spawn_logged(&mut command, &dir.join("log")),
             api: ports.first,
             _ports: ports,
         }
@@ -140,7 +128,7 @@ fn a_directory_that_was_planted_gets_no_token() {
         stream.write_all(answer.as_bytes()).unwrap();
         String::from_utf8(heard).unwrap()
     });
-    let asked = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let asked = Command::new(QUORATE)
         .args(["cluster", "status"])
         .current_dir(dir.path())
         .env_clear()
@@ -223,18 +211,7 @@ async fn what_runners_and_engines_say_reaches_no_terminal_that_would_act_on_it()
             found.is_ok_and(|found| found.image.is_some_and(|image| image.contains("9999")))
         })
         .await;
-    let quorate = |args: &[&str]| -> Output {
-        Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(args)
-            .arg("--timeout=30s")
-            .args(["--endpoint", &format!("127.0.0.1:{}", cluster.api_port(0))])
-            .arg("--ca")
-            .arg(cluster.bundle().join("ca.pem"))
-            .arg("--token-file")
-            .arg(cluster.bundle().join("admin.token"))
-            .output()
-            .unwrap()
-    };
+    let quorate = |args: &[&str]| cluster.command(0).args(args).output().unwrap();
     for args in [
         &["agent", "get", "web"][..],
         &["agent", "get", "web", "-o", "json"],

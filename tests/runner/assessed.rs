@@ -13,11 +13,9 @@ use quorate_model::{ContainerState, HostInfo, Timestamp};
 
 use crate::{
     manager::Manager,
-    scripted::{eventually, lives, pid_in},
-    support::runner::Runner,
+    scripted::{eventually, pid_in},
+    support::{QUORATE, process::lives, runner::Runner},
 };
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A runner process with this `PATH`.
 fn start(manager: &Manager, path: &Path, settings: &[&str]) -> Runner {

@@ -19,8 +19,8 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    scripted::{Running, lives, pid_in, shell},
-    support::Cluster,
+    scripted::{Running, pid_in, shell},
+    support::{Cluster, process::lives},
 };
 
 const WAIT: Duration = Duration::from_secs(30);

@@ -30,6 +30,8 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 
+use crate::support::QUORATE;
+
 /// Generous: what is waited for takes milliseconds, on a machine that may be busy.
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -107,7 +109,7 @@ pub struct Running {
 impl Running {
     pub fn start(config: RunnerConfig) -> Self {
         let shutdown = CancellationToken::new();
-        let shim = env!("CARGO_BIN_EXE_quorate").into();
+        let shim = QUORATE.into();
         let task = tokio::spawn(run_with_shim(config, shim, shutdown.clone()));
         Self { shutdown, task }
     }
@@ -412,12 +414,4 @@ pub async fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> 
 pub async fn pid_in(path: &Path) -> i32 {
     let shown = path.display().to_string();
     eventually(&shown, || std::fs::read_to_string(path).ok()?.trim().parse().ok()).await
-}
-
-pub fn lives(pid: i32) -> bool {
-    // A zombie has ended.
-    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
-        let state = stat.rsplit(") ").next().unwrap_or_default();
-        !state.starts_with(['Z', 'X'])
-    })
 }

@@ -7,29 +7,20 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::signal::Signal;
 use quorate_model::{
     AgentId, AgentState,
     session::{FromManager, FromRunner},
 };
 use quorate_runner::RunnerError;
 
-use crate::scripted::{
-    Cluster, Peer, Running, Scene, at_least_once, eventually, home_of, lives, pid_in, shell,
+use crate::{
+    scripted::{Cluster, Peer, Running, Scene, at_least_once, eventually, home_of, pid_in, shell},
+    support::process::{Process, lives, parent, send_signal},
 };
 
 /// Longer than any test.
 const NEVER: Duration = Duration::from_secs(600);
-
-fn kill(pid: i32) {
-    let pid = nix::unistd::Pid::from_raw(pid);
-    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
-}
-
-fn parent(pid: i32) -> i32 {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let (_, rest) = stat.rsplit_once(") ").unwrap();
-    rest.split(' ').nth(1).unwrap().parse().unwrap()
-}
 
 #[tokio::test]
 async fn an_agent_is_started_restarted_stopped_and_reported() {
@@ -57,7 +48,7 @@ async fn an_agent_is_started_restarted_stopped_and_reported() {
     let home = home_of(dir.path(), &agent);
     let first = pid_in(&home.join("pid")).await;
     let keeper = running.reason.strip_prefix("running as process ").unwrap();
-    assert_eq!(parent(first).to_string(), keeper);
+    assert_eq!(parent(first).unwrap().to_string(), keeper);
     let log = crate::support::runner::log_of(home.parent().unwrap());
     let said = format!("agent-1 40 {}\n", cluster.container);
     eventually("both kinds of output", || {
@@ -68,7 +59,7 @@ async fn an_agent_is_started_restarted_stopped_and_reported() {
     .await;
 
     fs::remove_file(home.join("pid")).unwrap();
-    kill(first);
+    send_signal(first, Signal::SIGKILL);
     let again = peer.report(id, AgentState::Starting).await;
     assert_eq!(again.restarts, 1);
     assert!(again.reason.starts_with("killed by SIGKILL"), "{}", again.reason);
@@ -131,13 +122,13 @@ async fn what_an_agent_started_in_another_session_ends_with_it() {
     let (head, first) = started(&mut peer, "first").await;
 
     // It ends by itself: the next one starts without it.
-    kill(head);
+    send_signal(head, Signal::SIGKILL);
     peer.report(id, AgentState::Starting).await;
     assert!(!lives(first), "left over after the program's end");
     // Its keeper is killed.
     peer.report(id, AgentState::Running).await;
     let (head, second) = started(&mut peer, "second").await;
-    kill(parent(head));
+    send_signal(parent(head).unwrap(), Signal::SIGKILL);
     peer.report(id, AgentState::Starting).await;
     assert!(!lives(head) && !lives(second), "left over after the keeper's end");
     // It is stopped.
@@ -438,11 +429,7 @@ async fn a_runner_that_comes_back_ends_what_an_earlier_start_left() {
     // What an agent started in a group of its own is not tied to the runner's life.
     let left = |container: String| {
         let mut command = std::process::Command::new("sleep");
-        command
-            .arg("1000")
-            .env("QUORATE_CONTAINER", container)
-            .spawn()
-            .unwrap()
+        Process::spawn(command.arg("1000").env("QUORATE_CONTAINER", container))
     };
     let again = shell(2, 1, "sleep 1000");
     let (unlisted, listed) = (home_of(dir.path(), &shell(1, 1, "")), home_of(dir.path(), &again));
@@ -457,11 +444,10 @@ async fn a_runner_that_comes_back_ends_what_an_earlier_start_left() {
     peer.desire(1, &[again]).await;
     eventually("its directory's end", || (!unlisted.exists()).then_some(())).await;
     assert!(listed.exists());
-    let end = eventually("its end", || ours.try_wait().unwrap()).await;
+    let end = eventually("its end", || ours.status()).await;
     assert_eq!(std::os::unix::process::ExitStatusExt::signal(&end), Some(9));
-    assert!(anothers.try_wait().unwrap().is_none());
-    anothers.kill().unwrap();
-    anothers.wait().unwrap();
+    assert!(anothers.status().is_none());
+    anothers.kill();
     runner.shutdown.cancel();
     drop(peer);
     runner.end().await.unwrap();

@@ -1,20 +1,24 @@
 //! `quorate runner-exec`: what an agent's process begins as.
 
 use std::{
-    io::{BufRead, BufReader},
+    io::BufRead,
     os::unix::{fs::PermissionsExt, process::ExitStatusExt},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use nix::{
-    sys::signal::{Signal, kill, killpg},
+    sys::signal::{Signal, killpg},
     unistd::Pid,
 };
 use tempfile::TempDir;
 
-use crate::scripted::{eventually, lives, pid_in};
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+use crate::{
+    scripted::{eventually, pid_in},
+    support::{
+        QUORATE,
+        process::{Process, lives, send_signal},
+    },
+};
 
 fn shim(parent: u32, program: &[&str]) -> std::process::Output {
     Command::new(QUORATE)
@@ -67,7 +71,7 @@ fn it_says_why_it_can_not() {
 
 /// A shell that stands for the runner, with one agent that runs this script in this directory.
 struct Runner {
-    shell: Child,
+    shell: Process,
     keeper: i32,
     dir: TempDir,
 }
@@ -76,30 +80,21 @@ impl Runner {
     fn start(script: &str) -> Self {
         let dir = TempDir::new().unwrap();
         let line = format!("{QUORATE} runner-exec $$ -- sh -c '{script}' & echo $!; wait");
-        let mut shell = Command::new("sh")
-            .args(["-c", &line])
-            .current_dir(dir.path())
-            .env("QUORATE_AGENT_ID", "a-test")
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut shell = Process::spawn(
+            Command::new("sh")
+                .args(["-c", &line])
+                .current_dir(dir.path())
+                .env("QUORATE_AGENT_ID", "a-test")
+                .stdout(Stdio::piped()),
+        );
         let mut line = String::new();
-        let mut out = BufReader::new(shell.stdout.take().unwrap());
-        out.read_line(&mut line).unwrap();
+        shell.stdout().read_line(&mut line).unwrap();
         let keeper = line.trim().parse().unwrap();
         Self { shell, keeper, dir }
     }
 
     async fn pid(&self, name: &str) -> i32 {
         pid_in(&self.dir.path().join(name)).await
-    }
-}
-
-impl Drop for Runner {
-    fn drop(&mut self) {
-        // Its agent ends with it.
-        let _ = self.shell.kill();
-        let _ = self.shell.wait();
     }
 }
 
@@ -121,8 +116,7 @@ async fn an_agent_and_all_it_started_die_with_a_runner_that_is_killed() {
         all.push(runner.pid(name).await);
     }
     assert!(all.iter().all(|pid| lives(*pid)), "{all:?}");
-    runner.shell.kill().unwrap();
-    runner.shell.wait().unwrap();
+    runner.shell.kill();
     for pid in all {
         ended(pid).await;
     }
@@ -136,18 +130,17 @@ async fn nothing_is_left_when_the_program_ends_or_is_killed_with_its_group() {
         for name in ["head", "group", "session", "bare"] {
             all.push(runner.pid(name).await);
         }
-        let keeper = Pid::from_raw(runner.keeper);
         if way == Signal::SIGTERM {
             // Handed on by the keeper.
-            kill(keeper, way).unwrap();
+            send_signal(runner.keeper, way);
         } else {
-            killpg(keeper, way).unwrap();
+            killpg(Pid::from_raw(runner.keeper), way).unwrap();
         }
         for pid in all {
             ended(pid).await;
         }
         // The shell's own `wait` is over.
-        assert!(runner.shell.wait().unwrap().success());
+        assert!(runner.shell.wait().success());
     }
 }
 
@@ -157,10 +150,10 @@ async fn a_program_that_leaves_its_group_is_told_to_stop_all_the_same() {
         "exec setsid sh -c \"trap \\\"touch told; exit\\\" TERM; echo \\$\\$ > head; while :; do sleep 0.05; done\"",
     );
     let head = runner.pid("head").await;
-    kill(Pid::from_raw(runner.keeper), Signal::SIGTERM).unwrap();
+    send_signal(runner.keeper, Signal::SIGTERM);
     ended(head).await;
     assert!(runner.dir.path().join("told").exists());
-    runner.shell.wait().unwrap();
+    runner.shell.wait();
 }
 
 #[test]

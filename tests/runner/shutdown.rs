@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use quorate_model::{AgentId, AgentKind, AgentState, session::FromRunner};
 
 use crate::{
-    scripted::{Peer, Scene, home_of, lives, pid_in, shell},
-    support::PATIENCE,
+    scripted::{Peer, Scene, home_of, pid_in, shell},
+    support::{
+        PATIENCE,
+        process::{lives, send_signal},
+    },
 };
 
 /// Longer than any test.
@@ -50,10 +50,6 @@ impl Job {
     }
 }
 
-fn terminate(pid: i32) {
-    kill(Pid::from_raw(pid), Signal::SIGTERM).unwrap();
-}
-
 async fn expect_result_in_next_session(scene: &Scene) -> Peer {
     let (peer, hello) = scene.manager.session(NEVER).await;
     let codes: Vec<_> = hello.placements.iter().map(|report| report.exit_code).collect();
@@ -65,7 +61,7 @@ async fn expect_result_in_next_session(scene: &Scene) -> Peer {
 async fn a_result_is_repeated_if_the_manager_dies_before_it_confirms_the_goodbye() {
     let scene = Scene::start_with(|config| config.drain_on_stop = Duration::from_millis(1)).await;
     let (job, mut peer) = Job::start(&scene).await;
-    terminate(job.main);
+    send_signal(job.main, Signal::SIGTERM);
     peer.report(AgentId(1), AgentState::Stopped).await;
     scene.runner.shutdown.cancel();
     peer.goodbye().await;
@@ -81,7 +77,7 @@ async fn a_runner_that_shuts_down_between_sessions_reports_its_results() {
     let (job, peer) = Job::start(&scene).await;
     drop(peer);
     let _unanswered = scene.manager.accept().await;
-    terminate(job.main);
+    send_signal(job.main, Signal::SIGTERM);
     job.block_until_exited();
     scene.runner.shutdown.cancel();
     let peer = expect_result_in_next_session(&scene).await;
@@ -93,7 +89,7 @@ async fn a_job_that_gets_sigterm_together_with_its_runner_has_no_result() {
     for drain_on_stop in [Duration::ZERO, Duration::from_secs(1)] {
         let scene = Scene::start_with(|config| config.drain_on_stop = drain_on_stop).await;
         let (job, mut peer) = Job::start(&scene).await;
-        terminate(job.shim);
+        send_signal(job.shim, Signal::SIGTERM);
         job.block_until_exited();
         scene.runner.shutdown.cancel();
         loop {
@@ -112,7 +108,7 @@ async fn a_job_that_gets_sigterm_together_with_its_runner_has_no_result() {
 async fn a_job_that_gets_sigterm_alone_reports_its_exit_code() {
     let scene = Scene::start().await;
     let (job, mut peer) = Job::start(&scene).await;
-    terminate(job.shim);
+    send_signal(job.shim, Signal::SIGTERM);
     assert_eq!(
         peer.report(AgentId(1), AgentState::Stopped).await.exit_code,
         Some(0)

@@ -8,17 +8,17 @@ pub mod load;
 pub mod nats;
 pub mod played;
 pub mod ports;
+pub mod process;
 pub mod redis;
 pub mod runner;
 pub mod setup;
-mod signal;
 pub mod tools;
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
+    fs,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus},
     time::{Duration, Instant},
 };
 
@@ -27,7 +27,10 @@ use quorate_client::{Client, Page};
 use quorate_model::ContainerState;
 use tempfile::TempDir;
 
-use self::{ports::Ports, setup::Setup};
+use self::{ports::Ports, process::Process, setup::Setup};
+
+/// The binary under test.
+pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// How long anything that must happen may take on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -55,7 +58,7 @@ struct Manager {
     id: u64,
     port: u16,
     dir: PathBuf,
-    child: Option<Child>,
+    child: Option<Process>,
     /// Each `key=value`, beside its configuration file.
     settings: Vec<String>,
     /// What its next start finds in the environment.
@@ -63,47 +66,22 @@ struct Manager {
     open_files: Option<u32>,
 }
 
-impl Drop for Manager {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
 impl Manager {
-    fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-
     fn start(&mut self) {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.join("log"))
-            .unwrap();
-        let program = env!("CARGO_BIN_EXE_quorate");
         let mut command = match self.open_files {
-            None => Command::new(program),
+            None => Command::new(QUORATE),
             Some(limit) => {
                 let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\""), program]);
+                shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\""), QUORATE]);
                 shell
             }
         };
-        let child = command
+        command
             .args(["manager", "--config"])
             .arg(self.dir.join("manager.toml"))
             .args(self.settings.iter().flat_map(|setting| ["--set", setting]))
-            .envs(self.env.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        self.child = Some(child);
+            .envs(self.env.iter().cloned());
+        self.child = Some(Process::spawn_logged(&mut command, &self.dir.join("log")));
     }
 }
 
@@ -168,6 +146,19 @@ impl Cluster {
             .unwrap()
     }
 
+    /// The command line, as the admin at one manager.
+    pub fn command(&self, at: usize) -> Command {
+        let mut command = Command::new(QUORATE);
+        command
+            .args(["--timeout=30s", "--endpoint"])
+            .arg(format!("127.0.0.1:{}", self.api_port(at)))
+            .arg("--ca")
+            .arg(self.bundle().join("ca.pem"))
+            .arg("--token-file")
+            .arg(self.bundle().join("admin.token"));
+        command
+    }
+
     pub fn bundle(&self) -> PathBuf {
         self.dir.path().join("bundle")
     }
@@ -204,7 +195,7 @@ impl Cluster {
 
     /// Kills a manager with SIGKILL.
     pub fn kill(&mut self, at: usize) {
-        self.managers[at].kill();
+        self.managers[at].child = None;
     }
 
     pub fn restart(&mut self, at: usize) {
@@ -220,7 +211,7 @@ impl Cluster {
 
     /// Sends a manager a signal. After SIGSTOP, it has stopped when this returns.
     pub fn signal(&self, at: usize, signal: Signal) {
-        signal::send(self.managers[at].child.as_ref().unwrap(), signal);
+        self.managers[at].child.as_ref().unwrap().signal(signal);
     }
 
     pub fn pid(&self, at: usize) -> u32 {
@@ -229,7 +220,7 @@ impl Cluster {
 
     /// How a manager ended, if it has.
     pub fn ended(&mut self, at: usize) -> Option<ExitStatus> {
-        self.managers[at].child.as_mut().unwrap().try_wait().unwrap()
+        self.managers[at].child.as_mut().unwrap().status()
     }
 
     /// The exit code, once the manager has ended by itself.

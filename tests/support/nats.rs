@@ -2,23 +2,19 @@
 
 #![allow(dead_code)] // each test binary uses its part
 
-use std::{
-    fs::{self, File},
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-};
+use std::{fs, path::PathBuf, process::Command};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{ports::Ports, tools::installed};
+use super::{ports::Ports, process::Process, tools::installed};
 
 const PASSWORD: &str = "open-sesame";
 
 pub struct NatsServers {
     dir: TempDir,
     ports: Ports,
-    children: [Option<Child>; 3],
+    children: [Option<Process>; 3],
     /// The JetStream limits of the account, for servers that start from now on.
     pub account_limits: &'static str,
 }
@@ -81,30 +77,14 @@ accounts {{
 "#
         );
         fs::write(dir.join("nats.conf"), config).unwrap();
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(dir.join("log"))
-            .unwrap();
         let mut command = Command::new(installed("nats/bin/nats-server"));
         command.arg("--config").arg(dir.join("nats.conf"));
-        self.children[at] = Some(
-            command
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(log)
-                .spawn()
-                .unwrap(),
-        );
+        self.children[at] = Some(Process::spawn_logged(&mut command, &dir.join("log")));
     }
 
     /// Kills one with SIGKILL.
     pub fn kill(&mut self, at: usize) {
-        if let Some(mut child) = self.children[at].take() {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.children[at] = None;
     }
 
     /// A client in the account of the streams. It connects as soon as it can.

@@ -3,25 +3,17 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Command, ExitStatus},
 };
 
 use nix::sys::signal::Signal;
 
-use super::{Cluster, signal};
+use super::{Cluster, QUORATE, process::Process};
 
 /// A `quorate runner`; it ends with this.
 pub struct Runner {
-    child: Child,
+    child: Process,
     log: PathBuf,
-}
-
-impl Drop for Runner {
-    fn drop(&mut self) {
-        // A stopped process is killed like any other.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Runner {
@@ -46,22 +38,20 @@ impl Runner {
 
     /// Starts one that has its files in a directory and knows nothing else.
     pub fn spawn(dir: &Path, name: &str, more: impl FnOnce(&mut Command)) -> Self {
-        Self::of_program(Path::new(env!("CARGO_BIN_EXE_quorate")), dir, name, more)
+        Self::of_program(Path::new(QUORATE), dir, name, more)
     }
 
     /// As [`Self::spawn`], of a copy of the program.
     pub fn of_program(program: &Path, dir: &Path, name: &str, more: impl FnOnce(&mut Command)) -> Self {
         let log = dir.join(format!("{name}.log"));
-        let out = File::create(&log).unwrap();
+        // A restarted runner begins with an empty log.
+        File::create(&log).unwrap();
         let mut command = Command::new(program);
         command
             .args(["runner", "--name", name, "--data-dir"])
-            .arg(dir.join(name))
-            .stdin(Stdio::null())
-            .stdout(out.try_clone().unwrap())
-            .stderr(out);
+            .arg(dir.join(name));
         more(&mut command);
-        let child = command.spawn().unwrap();
+        let child = Process::spawn_logged(&mut command, &log);
         Self { child, log }
     }
 
@@ -75,12 +65,12 @@ impl Runner {
 
     /// Waits until it ends by itself.
     pub fn wait(&mut self) -> ExitStatus {
-        self.child.wait().unwrap()
+        self.child.wait()
     }
 
     /// Sends it a signal. After SIGSTOP, it has stopped when this returns.
     pub fn signal(&self, signal: Signal) {
-        signal::send(&self.child, signal);
+        self.child.signal(signal);
     }
 }
 

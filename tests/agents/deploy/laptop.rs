@@ -2,15 +2,12 @@
 
 use std::{path::Path, process::Command};
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 
 use super::{Project, prints};
 use crate::{
     stage::{QUORATE, Stage},
-    support::tools::require_root,
+    support::{process::send_signal, tools::require_root},
 };
 
 fn client() -> String {
@@ -80,7 +77,7 @@ async fn the_client_deploys_and_runs_jobs_without_proc() {
             .spawn()
             .unwrap();
         prints(&stage, hangup, "up").await;
-        kill(Pid::from_raw(run.id().unwrap() as i32), Signal::SIGHUP).unwrap();
+        send_signal(run.id().unwrap().cast_signed(), Signal::SIGHUP);
         if hangup == "ignore" {
             std::fs::write(go, "").unwrap();
         }

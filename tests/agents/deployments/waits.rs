@@ -2,17 +2,17 @@
 
 use std::process::Stdio;
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Child,
 };
 
-use crate::stage::{IDLE, Stage};
+use crate::{
+    stage::{IDLE, Stage},
+    support::process::send_signal,
+};
 
 /// Starts a command, and returns once it has printed its first line.
 async fn begin(stage: &Stage, line: &str) -> Child {
@@ -121,7 +121,7 @@ async fn a_signal_to_run_removes_its_job() {
             &format!("agent run --rm --name {name} -- echo up; exec sleep 1000"),
         )
         .await;
-        kill(Pid::from_raw(run.id().unwrap() as i32), signal).unwrap();
+        send_signal(run.id().unwrap().cast_signed(), signal);
         assert_eq!(run.wait().await.unwrap().code(), Some(128 + signal as i32));
         let desired = stage
             .fed(&format!("agent get {name} -o jsonpath=.desired"), b"")

@@ -9,10 +9,13 @@ use std::{
 
 use quorate_security::Trust;
 
-use crate::manager::{Manager, PATIENCE};
+use crate::{
+    manager::{Manager, PATIENCE},
+    support::QUORATE,
+};
 
 fn quorate(home: &Path, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(QUORATE);
     command
         .arg("--timeout=30s")
         .args(args)

@@ -14,19 +14,8 @@ use crate::{manager::PATIENCE, support::Cluster};
 
 /// The command, configured with only the first manager.
 fn dashboard(cluster: &Cluster, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command
-        .args(["dashboard", "--timeout=30s"])
-        .args(args)
-        .env_clear();
-    command
-        .arg("--endpoint")
-        .arg(format!("127.0.0.1:{}", cluster.api_port(0)));
-    command.arg("--ca").arg(cluster.bundle().join("ca.pem"));
-    command
-        .arg("--token-file")
-        .arg(cluster.bundle().join("admin.token"));
-    command.kill_on_drop(true);
+    let mut command = Command::from(cluster.command(0));
+    command.arg("dashboard").args(args).env_clear().kill_on_drop(true);
     command
 }
 

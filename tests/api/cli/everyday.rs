@@ -15,9 +15,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{manager::PATIENCE, support::Cluster};
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+use crate::{
+    manager::PATIENCE,
+    support::{Cluster, QUORATE},
+};
 
 /// The bundle's directory, with the addresses of the managers in it.
 pub struct Shell(PathBuf);

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::everyday::Shell;
-use crate::support::Cluster;
+use crate::support::{Cluster, QUORATE};
 
 async fn data(shell: &Shell, line: &str) -> Value {
     let output = shell.command(&format!("{line} -o json")).output().await.unwrap();
@@ -128,7 +128,7 @@ async fn a_login_has_a_default(shell: &Shell, cluster: &Cluster) {
     .unwrap();
     let home = tempfile::tempdir().unwrap();
     let at_home = async |line: &str, code: i32| {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = tokio::process::Command::new(QUORATE);
         command
             .arg("--timeout=30s")
             .args(line.split(' '))

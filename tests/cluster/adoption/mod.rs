@@ -13,6 +13,8 @@ use quorate_client::Condition;
 use quorate_model::{AgentSpec, AgentState, ContainerState};
 use yard::{ENABLE, SLEEP, Yard, brought, only_runner, only_runner_and_user, piped, runners, unique};
 
+use crate::support::QUORATE;
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs Docker"]
 async fn a_container_of_one_static_program_is_adopted_and_always_comes_back_as_itself() {
@@ -206,7 +208,7 @@ async fn a_container_with_a_runner_of_its_own_is_left_alone() {
     yard.watch().await;
     let image = unique("own");
     yard.images.borrow_mut().push(image.clone());
-    make_image(Path::new(env!("CARGO_BIN_EXE_quorate")), &image, yard.work.path()).unwrap();
+    make_image(Path::new(QUORATE), &image, yard.work.path()).unwrap();
     let token = fs::read_to_string(yard.cluster.bundle().join("join.token")).unwrap();
     let start = |managers: &str| {
         let name = unique("own");

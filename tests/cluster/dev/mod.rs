@@ -5,35 +5,32 @@ mod manual;
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Read},
+    io::{self, BufRead},
     net::TcpListener,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use quorate::dev::docker;
 use quorate_client::Client;
 use quorate_security::install_crypto;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::support::{ports::Ports, tools::require_docker};
+use crate::support::{
+    PATIENCE, QUORATE,
+    ports::Ports,
+    process::{Process, lives, send_signal},
+    tools::require_docker,
+};
 
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-
-/// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A `quorate dev` and what it printed when it was ready.
+/// A `quorate dev` and what it printed when it was ready. Its children exit with it.
 struct Dev {
-    child: Child,
+    child: Process,
     dir: PathBuf,
     ready: String,
 }
@@ -43,9 +40,6 @@ impl Drop for Dev {
         if thread::panicking() {
             self.show_how_it_is();
         }
-        // Its children end with it.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -64,10 +58,9 @@ impl Dev {
     }
 
     fn run(dir: &Path, mut command: Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = Process::spawn(command.stdout(Stdio::piped()));
         let mut ready = String::new();
-        let mut out = BufReader::new(child.stdout.take().unwrap());
-        out.read_line(&mut ready).unwrap();
+        child.stdout().read_line(&mut ready).unwrap();
         let dir = dir.to_owned();
         Self { child, dir, ready }
     }
@@ -84,8 +77,8 @@ impl Dev {
 
     /// The exit code after SIGTERM.
     fn stop(mut self) -> Option<i32> {
-        signal(i32::try_from(self.child.id()).unwrap(), Signal::SIGTERM);
-        self.child.wait().unwrap().code()
+        self.child.signal(Signal::SIGTERM);
+        self.child.wait().code()
     }
 
     /// What a noun of the command line prints.
@@ -122,28 +115,9 @@ fn dev(dir: &Path, args: &[&str]) -> Command {
 
 /// The exit code and the words of a `quorate dev` that is to refuse.
 fn refused(dir: &Path, args: &[&str]) -> (Option<i32>, String) {
-    let mut child = dev(dir, args).stderr(Stdio::piped()).spawn().unwrap();
-    let end = Instant::now() + PATIENCE;
-    while child.try_wait().unwrap().is_none() {
-        if Instant::now() > end {
-            child.kill().unwrap();
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    let Output { status, stderr, .. } = child.wait_with_output().unwrap();
-    (status.code(), String::from_utf8(stderr).unwrap())
-}
-
-fn signal(pid: i32, signal: Signal) {
-    kill(Pid::from_raw(pid), signal).unwrap();
-}
-
-fn lives(pid: i32) -> bool {
-    // One that nobody has waited for yet is dead all the same.
-    let status = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    status
-        .rsplit_once(") ")
-        .is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    let mut child = Process::spawn(dev(dir, args).stderr(Stdio::piped()));
+    until("`quorate dev` to exit", || child.status().is_some());
+    (child.wait().code(), io::read_to_string(child.stderr()).unwrap())
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -188,7 +162,7 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
     );
 
     let before = dev.pid("manager-1").unwrap();
-    signal(before, Signal::SIGKILL);
+    send_signal(before, Signal::SIGKILL);
     until("manager-1 to be started again", || {
         dev.pid("manager-1").is_some_and(|pid| pid != before)
     });
@@ -209,8 +183,7 @@ fn a_cluster_serves_goes_on_and_ends_whole() {
     let mut dev = Dev::start(&place, &[]);
     assert_eq!(dev.ask(&["config", "get", "kept"]), "yes");
     let pids = dev.pids();
-    dev.child.kill().unwrap();
-    dev.child.wait().unwrap();
+    dev.child.kill();
     until("the children to end with it", || {
         pids.iter().all(|pid| !lives(*pid))
     });
@@ -294,7 +267,7 @@ fn a_manager_that_served_is_soon_started_again() {
     for _ in 0..5 {
         let before = dev.pid("manager-1").unwrap();
         until("it to serve", || dev.try_ask(&["config", "ls"]).is_ok());
-        signal(before, Signal::SIGKILL);
+        send_signal(before, Signal::SIGKILL);
         until("it to be started again", || {
             dev.pid("manager-1").is_some_and(|pid| pid != before)
         });
@@ -341,15 +314,14 @@ fn a_taken_port_is_named() {
 fn demo(args: &[&str]) -> (String, u32) {
     let ports = free_ports();
     let port = ports.first.to_string();
-    let mut child = Command::new(QUORATE)
-        .args(["demo", "--once", "--port", &port])
-        .args(args)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut words = String::new();
-    child.stdout.take().unwrap().read_to_string(&mut words).unwrap();
-    assert!(child.wait().unwrap().success(), "{words}");
+    let mut child = Process::spawn(
+        Command::new(QUORATE)
+            .args(["demo", "--once", "--port", &port])
+            .args(args)
+            .stdout(Stdio::piped()),
+    );
+    let words = io::read_to_string(child.stdout()).unwrap();
+    assert!(child.wait().success(), "{words}");
     let said = |word: &str| words.lines().filter(|line| line.ends_with(word)).count();
     assert_eq!((said(": hello"), said(": bonjour")), (4, 2), "{words}");
     assert!(words.contains("the guest book has all "), "{words}");
