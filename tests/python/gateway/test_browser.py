@@ -27,9 +27,7 @@ class Browser(DashboardTest):
             expect(page.get_by_role("heading")).to_have_text("Hello, Ada L!")
             expect(page.locator("#live")).to_have_text("Ada L is online.")
             expect(page).to_have_url(f"{base}/")
-            self.assertEqual(
-                [cookie["path"] for cookie in page.context.cookies()], ["/" if "localhost" in base else "/website"]
-            )
+            self.assertEqual([cookie["path"] for cookie in page.context.cookies()], ["/" if "localhost" in base else "/website"])
             page.get_by_role("button", name="Sign out").click()
             expect(page).to_have_url(f"{base}/login")
 
