@@ -101,6 +101,9 @@ pub(crate) fn replica(status: ReplicaStatus, state: &State) -> ReplicaView {
         went_back: state.went_back(status.id),
         attempts: replica.map_or(0, |one| one.attempts),
         outcome_unknown: replica.is_some_and(|one| one.outcome_unknown),
+        save_failure: state.save_failure(status.id).map(str::to_owned),
+        not_listening: active.is_some_and(|placement| placement.details.not_listening),
+        files_notes: active.map_or_else(Vec::new, |placement| placement.details.files_notes.clone()),
     }
 }
 
@@ -136,6 +139,8 @@ pub(crate) fn migration(migration: &Migration, state: &State) -> MigrationView {
         .frozen_at
         .filter(|_| migration.step == MigrationStep::Done);
     let running_at = migration.running_at.unwrap_or(migration.stepped_at);
+    let is_starting = matches!(migration.step, MigrationStep::Prepare | MigrationStep::Verify);
+    let target = state.placement(migration.target);
     MigrationView {
         id: migration.id,
         version: migration.version,
@@ -147,6 +152,7 @@ pub(crate) fn migration(migration: &Migration, state: &State) -> MigrationView {
         to: state.container_name(migration.to),
         step: migration.step,
         reason: state.awaited(migration),
+        not_listening: is_starting && target.is_some_and(|one| one.details.not_listening),
         began_at: migration.began_at,
         stepped_at: migration.stepped_at,
         downtime_millis: frozen_at.map(|at| whole_millis(running_at.since(at))),

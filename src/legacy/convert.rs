@@ -7,7 +7,7 @@ use quorate_model::{
     Adoption, Agent, AgentSpec, Breaker, Capabilities, CapacityBounds, Config, Container, ContainerLabels,
     ContainerState, Engine, Finding, IncarnationRecord, JoinBounds, JoinToken, Labels, ManagerId,
     MassSilence, Member, OWN_PREFIX, PeerInfo, Placement, PlacementId, PlacementRole, Replica, ReplicaId,
-    Resources, Scan, Timestamp, Token,
+    Resources, Scan, StatusDetails, Timestamp, Token,
 };
 use quorate_state::Import;
 
@@ -204,7 +204,8 @@ fn placement(old: &old::Agent, id: PlacementId, now: Timestamp) -> Option<Placem
         displaced: None,
         prefetch: None,
         activity: None,
-        unresponsive: false
+        unresponsive: false,
+        details: StatusDetails::default()
     }))
 }
 

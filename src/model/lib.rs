@@ -38,6 +38,7 @@ pub mod hub;
 mod liveness;
 mod migrations;
 mod primitives;
+mod reasons;
 mod streams;
 
 use serde::{Deserialize, Serialize};
@@ -121,6 +122,7 @@ pub use primitives::precondition::*;
 pub use primitives::selector::*;
 pub use primitives::suggestion::*;
 pub use primitives::time::*;
+pub use reasons::{MAX_REPLICA_REASON, StatusDetails, sentences};
 pub use streams::exec::*;
 pub use streams::output::*;
 pub use streams::proxy::*;

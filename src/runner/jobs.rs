@@ -37,8 +37,9 @@ use crate::{
     machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
-        error_chain, session::PlacementReport, text::sanitize,
+        StatusDetails, error_chain, session::PlacementReport, text::sanitize,
     },
+    reason::Reason,
     security::files::{self, Access},
 };
 
@@ -154,6 +155,7 @@ fn stored_result(home: &Path, container: ContainerId, placement: PlacementId) ->
         state: outcome.state(),
         exit_code: Some(outcome.code?),
         reason: sanitize(&outcome.reason, MAX_REASON),
+        details: StatusDetails::default(),
         restarts: attempt.restarts,
         number: 0,
     })
@@ -249,28 +251,29 @@ impl Actor {
     /// Reports the end of a process that is not started again, after its files and its output.
     pub(super) async fn finish(&self, order: &DesiredPlacement, mut outcome: Outcome, restarts: u32) {
         let is_held = holds_result(&order.spec, outcome.code);
+        let mut reason = Reason::from(outcome.reason.clone());
         if is_held
-            && let Err(failure) = self
+            && let Err(why) = self
                 .files
                 .schedule
                 .save_within(order, restarts, Duration::MAX)
                 .await
         {
-            (outcome.code, outcome.reason) = (None, format!("{}; {failure}", outcome.reason));
+            reason.add_last_save_failure(why);
+            outcome.code = None;
+            outcome.reason.clone_from(&reason.text);
         }
         if let Err(error) = self.record_attempt(order, restarts, Some(outcome.clone())).await {
             tracing::warn!(replica = %self.replica, %error, "a job's result may not survive a restart of this runner");
         }
         let (state, exit_code) = (outcome.state(), outcome.code);
-        let reason = match is_held {
-            true => outcome.reason,
-            false => {
-                self.files
-                    .schedule
-                    .save_before_leaving(order, outcome.reason, restarts)
-                    .await
-            }
-        };
+        if !is_held {
+            reason = self
+                .files
+                .schedule
+                .save_before_leaving(order, outcome.reason, restarts)
+                .await;
+        }
         let (tails, export) = (&self.context.facilities.tails, &self.context.facilities.export);
         tokio::join!(
             tails.flushed(Some(self.id), LAST_OUTPUT),

@@ -36,6 +36,7 @@ mod isolation;
 mod jobs;
 mod liveness;
 mod process;
+mod reason;
 mod streams;
 
 use std::{

@@ -340,6 +340,7 @@ impl StateFixture {
             restarts: 0,
             number: self.revision,
             exit_code: None,
+            details: Default::default(),
         }
     }
 

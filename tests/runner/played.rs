@@ -125,6 +125,7 @@ impl Played {
             restarts: 0,
             number: self.reported,
             exit_code: None,
+            details: Default::default(),
         }))
         .await;
     }
@@ -260,6 +261,7 @@ async fn what_does_not_belong_in_a_session_ends_it() {
         restarts: 0,
         number: 1,
         exit_code: None,
+        details: Default::default(),
     };
     // The connection may have ended before this is written.
     let _ = old.writer.send(&FromRunner::Report(report)).await;

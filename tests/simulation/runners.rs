@@ -367,6 +367,7 @@ impl Runner {
                 generation: placement.generation,
                 state: AgentState::Assigned,
                 exit_code: None,
+                details: Default::default(),
                 reason: String::new(),
                 restarts: 0,
                 number: 0,

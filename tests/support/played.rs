@@ -150,6 +150,7 @@ pub fn runs(assigned: &Assignment) -> PlacementReport {
         restarts: 0,
         number: 1,
         exit_code: None,
+        details: Default::default(),
     }
 }
 

@@ -25,9 +25,6 @@ const HOPELESS: Duration = Duration::from_secs(3);
 /// Most servers listen within this time. A slower one may be healthy too, so only an error gives advice about ports.
 const USUAL_STARTUP: Duration = Duration::from_secs(15);
 
-/// How a runner's reason begins while a process has not opened its port.
-pub(crate) const NOT_LISTENING: &str = "it is not listening on";
-
 /// How long a look may take when the time to wait is over.
 pub(super) const LAST_LOOK: Duration = Duration::from_secs(5);
 
@@ -112,7 +109,7 @@ pub(crate) async fn observing(
 
 /// Whether the runner reports that an exposed replica has started and cannot be reached.
 pub(crate) fn is_not_listening(replica: &ReplicaView) -> bool {
-    replica.state == AgentState::Starting && replica.reason.contains(NOT_LISTENING)
+    replica.state == AgentState::Starting && replica.not_listening
 }
 
 /// The status line of a replica that has been placed for `age`. It names the generation unless that is the only one.

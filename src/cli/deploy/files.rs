@@ -10,7 +10,7 @@ use crate::{
     agents::find,
     archive,
     client::{Client, Page},
-    model::{AgentKind, AgentSpec, FILES_NOTE, text::escaped},
+    model::{AgentKind, AgentSpec, text::escaped},
     output::all_pages,
     project::{
         directory::Settings,
@@ -183,11 +183,9 @@ pub(super) async fn report(client: &Client, name: &str, is_new: bool) {
         .flat_map(|agent| &agent.replicas)
         .take(NAMED_FILES)
     {
-        let notes = replica
-            .reason
-            .split("; ")
-            .filter_map(|clause| clause.strip_prefix(FILES_NOTE));
-        notes.for_each(|note| eprintln!("{name}/{}: {}", replica.ordinal, escaped(note)));
+        for note in &replica.files_notes {
+            eprintln!("{name}/{}: {}", replica.ordinal, escaped(note));
+        }
     }
     if is_new && let Ok(Some(written)) = timeout(LISTED_WITHIN, saved_files(client, name)).await {
         eprintln!("saved so far: {}", escaped(&written));

@@ -297,7 +297,7 @@ async fn show_migrations(
         .filter(|one| one.cause == cause && one.version > after)
     {
         let about = format!("{} {}/{}", one.id, one.agent_name, one.replica);
-        lines.show(&about, progress(one.step, &one.reason));
+        lines.show(&about, progress(one));
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ use tokio::time::sleep;
 
 use crate::{
     CliError, Context,
-    agents::wait::NOT_LISTENING,
     args::listing::{Labelled, Listing},
     client::{
         Page,
@@ -95,11 +94,12 @@ pub(crate) async fn run(context: &Context, verb: MigrationCommand) -> Result<(),
 }
 
 /// The progress line of a migration. A new process normally needs a moment to listen, so only a failure gives advice about ports.
-pub(super) fn progress(step: MigrationStep, reason: &str) -> String {
-    let is_starting = matches!(step, MigrationStep::Prepare | MigrationStep::Verify);
-    match reason.split_once(NOT_LISTENING).filter(|_| is_starting) {
-        Some((place, _)) => format!("{}: {place}waiting for it to listen", word(&step)),
-        None => format!("{}: {reason}", word(&step)),
+pub(super) fn progress(migration: &MigrationView) -> String {
+    let step = word(&migration.step);
+    if migration.not_listening {
+        format!("{step}: in `{}`: waiting for it to listen", migration.to)
+    } else {
+        format!("{step}: {}", migration.reason)
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) async fn migrate(Context { client, output }: &Context, asked: Migrate
                     next,
                 ));
             }
-            step => lines.show(&id, progress(step, &now.reason)),
+            _ => lines.show(&id, progress(&now)),
         }
         sleep(LOOK).await;
     }
@@ -151,15 +151,29 @@ pub(crate) async fn migrate(Context { client, output }: &Context, asked: Migrate
 
 #[cfg(test)]
 mod tests {
-    use super::{MigrationStep, progress};
+    use super::{MigrationStep, MigrationView, progress};
 
     #[test]
     fn a_starting_process_is_not_reported_like_an_error() {
         let reason = "in `b`: it is not listening on `$PORT` or `$QUORATE_LISTEN_SOCKET`";
-        assert_eq!(
-            progress(MigrationStep::Verify, reason),
-            "verify: in `b`: waiting for it to listen"
-        );
-        assert_eq!(progress(MigrationStep::Undo, reason), format!("undo: {reason}"));
+        let mut migration = MigrationView {
+            id: crate::model::MigrationId(1),
+            version: 1,
+            agent: crate::model::AgentId(1),
+            agent_name: "web".parse().unwrap(),
+            replica: 1,
+            cause: crate::model::MigrationCause::Update,
+            from: "a".into(),
+            to: "b".into(),
+            step: MigrationStep::Verify,
+            reason: reason.into(),
+            not_listening: true,
+            began_at: Default::default(),
+            stepped_at: Default::default(),
+            downtime_millis: None,
+        };
+        assert_eq!(progress(&migration), "verify: in `b`: waiting for it to listen");
+        migration.not_listening = false;
+        assert_eq!(progress(&migration), format!("verify: {reason}"));
     }
 }

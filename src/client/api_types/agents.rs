@@ -154,6 +154,15 @@ pub struct ReplicaView {
     /// Whether a job was interrupted and not started again. Its state is then `failed`, until its runner returns with a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outcome_unknown: bool,
+    /// Why the replica's newest files exist only in one container. Absent while its saves succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub save_failure: Option<String>,
+    /// Whether the process has started, but does not accept connections yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_listening: bool,
+    /// Notes about the replica's kept files, such as those that a deploy has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files_notes: Vec<String>,
 }
 
 /// Where an agent is placed, as the cache has it.

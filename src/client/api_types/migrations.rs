@@ -125,6 +125,9 @@ pub struct MigrationView {
     pub step: MigrationStep,
     /// What the migration is waiting for, or its outcome.
     pub reason: String,
+    /// Whether the migration is waiting for its new process to accept connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub not_listening: bool,
     /// When the migration started.
     pub began_at: Timestamp,
     /// When the migration reached its current step.

@@ -72,6 +72,7 @@ pub fn session_seeds() -> Vec<Vec<u8>> {
         restarts: 1,
         number: 6,
         exit_code: None,
+        details: Default::default(),
     };
     let hello = Hello {
         name: "box-1".parse().expect("a name"),

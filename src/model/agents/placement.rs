@@ -2,11 +2,16 @@
 
 use std::{fmt, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    ser::{Error, SerializeStruct},
+};
 
 use crate::{
-    AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, Timestamp, encoding::named::named,
+    AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, StatusDetails, Timestamp,
+    encoding::named::{Reader, Whole, Writer, named},
     primitives::id::typed_id,
+    sentences,
 };
 
 typed_id!(
@@ -158,6 +163,9 @@ pub struct Placement {
     /// Why it is in this state, for a person to act on.
     #[serde(default)]
     pub reason: String,
+    /// What the reason says, for code to decide from. It is stored from cluster version 5.
+    #[serde(default = "StatusDetails::absent", skip_serializing)]
+    pub details: StatusDetails,
     /// How often its process was started again.
     #[serde(default)]
     pub restarts: u32,
@@ -187,22 +195,45 @@ pub struct Placement {
     pub unresponsive: bool,
 }
 
-named!(
-    Placement,
-    omit & [
-        "epoch",
-        "reason",
-        "restarts",
-        "reporter",
-        "reported",
-        "running_since",
-        "leaving",
-        "displaced",
-        "prefetch",
-        "activity",
-        "unresponsive"
-    ]
-);
+/// The fields of a [`Placement`] that are left out when they are empty.
+const OMITTED: &[&str] = &[
+    "epoch",
+    "reason",
+    "restarts",
+    "reporter",
+    "reported",
+    "running_since",
+    "leaving",
+    "displaced",
+    "prefetch",
+    "activity",
+    "unresponsive",
+];
+
+/// Encodes by name, as [`named`] does. The details are left out if decoding would restore them from the reason.
+impl Serialize for Placement {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut writer = Writer::new(OMITTED);
+        Placement::serialize(self, &mut writer).map_err(S::Error::custom)?;
+        if self.details != sentences::read(self.state, &self.reason) {
+            (&mut writer)
+                .serialize_field("details", &self.details)
+                .map_err(S::Error::custom)?;
+        }
+        writer.finish(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Placement {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut placement =
+            from.deserialize_bytes(Whole(|reader: Reader<'_>| Placement::deserialize(reader)))?;
+        if placement.details == StatusDetails::absent() {
+            placement.details = sentences::read(placement.state, &placement.reason);
+        }
+        Ok(placement)
+    }
+}
 
 impl Placement {
     /// Whether it counts against what its container can host.
@@ -217,9 +248,7 @@ impl Placement {
 
     /// Why the last periodic save of its state directory failed, if it did.
     pub fn save_failure(&self) -> Option<&str> {
-        let (_, why) = self.reason.split_once(crate::text::NOT_SAVED)?;
-        // These reasons contain no output of the agent.
-        self.reason.starts_with("running as process").then_some(why)
+        self.details.save_failure.as_deref()
     }
 
     /// Whether the placement's state is final: its process is not restarted in this placement.

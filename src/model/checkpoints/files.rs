@@ -21,9 +21,6 @@ pub const RESTORE_DIR: &str = ".quorate-restore";
 /// The file in [`RESTORE_DIR`] that exists until the volume is restored. Only a volume that has it is ever overwritten.
 pub const RESTORE_PENDING: &str = "pending";
 
-/// The start of each clause in a replica's reason that `quorate deploy` repeats.
-pub const FILES_NOTE: &str = "files: ";
-
 /// Whether the files that a program writes follow its replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]

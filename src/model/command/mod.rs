@@ -176,6 +176,9 @@ impl Command {
     pub fn since(&self) -> u16 {
         match self {
             Self::Cluster(ClusterCommand::Finalize { .. }) => 1,
+            Self::Agent(AgentCommand::Report { reports, .. }) if reports.iter().any(|one| one.needs_v5()) => {
+                5
+            }
             Self::Agent(
                 AgentCommand::Deploy { spec, .. }
                 | AgentCommand::Change {

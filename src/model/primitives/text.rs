@@ -105,9 +105,6 @@ pub fn byte_size(count: u64) -> String {
 /// Precedes the output of a process or health check in a reason. Runners of all releases write it.
 pub const LAST_WORDS: &str = "; its last words: ";
 
-/// Starts the clause of a reason in which a runner reports that it could not save a state directory.
-pub const NOT_SAVED: &str = "its state directory was not saved: ";
-
 /// Ends the reason of the event that reports a cancelled restore.
 pub const NOT_RESTORED: &str = "was not restored, because its volumes have writes that are in no save";
 

@@ -5,7 +5,10 @@ use std::path::PathBuf;
 use tokio::sync::watch;
 
 use super::{context::AgentContext, placement::DesiredPlacement};
-use crate::model::{AgentState, PlacementId, ReplicaId, session::PlacementReport};
+use crate::{
+    model::{AgentState, PlacementId, ReplicaId, session::PlacementReport},
+    reason::Reason,
+};
 
 /// What the task of a placement shares with the types that manage its files.
 pub(crate) struct Assignment {
@@ -43,8 +46,19 @@ impl Assignment {
     }
 
     pub(crate) fn report(&self, order: &DesiredPlacement, state: AgentState, reason: String, restarts: u32) {
+        self.report_reason(order, state, reason.into(), restarts);
+    }
+
+    /// As [`Self::report`], for a reason with fields.
+    pub(crate) fn report_reason(
+        &self,
+        order: &DesiredPlacement,
+        state: AgentState,
+        reason: Reason,
+        restarts: u32,
+    ) {
         let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
-        tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, %reason, "reporting a replica's state");
+        tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, reason = %reason.text, "reporting a replica's state");
         self.context
             .reports
             .put(self.observed(order, state, reason, restarts));
@@ -54,7 +68,7 @@ impl Assignment {
         &self,
         order: &DesiredPlacement,
         state: AgentState,
-        reason: String,
+        reason: Reason,
         restarts: u32,
     ) -> PlacementReport {
         PlacementReport {
@@ -65,7 +79,8 @@ impl Assignment {
             generation: order.generation.min(self.orders.borrow().generation),
             state,
             exit_code: None,
-            reason,
+            reason: reason.text,
+            details: reason.details,
             restarts,
             // Counted where it is put.
             number: 0,

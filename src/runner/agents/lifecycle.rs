@@ -32,6 +32,7 @@ use crate::{
             signals::Scope,
         },
     },
+    reason::Reason,
     streams::proxy::Endpoint,
 };
 
@@ -411,23 +412,27 @@ impl Lifecycle<'_> {
             };
             return self.report(state, words.into());
         }
-        let mut words = vec![format!("running as process {}", self.process.pid())];
-        let healthy = self.setup.record.healthy;
-        words.extend((!healthy).then(|| readiness::waiting_for(&self.order.spec)));
-        words.extend(self.origin.words().map(str::to_owned));
-        words.extend(
-            self.setup
-                .words(self.actor.files.status.unsaved.borrow().is_none()),
-        );
-        words.extend(self.actor.files.status.words());
-        self.report(
-            if healthy {
-                AgentState::Running
-            } else {
-                AgentState::Starting
-            },
-            words.join("; "),
-        );
+        let mut reason = Reason::from(format!("running as process {}", self.process.pid()));
+        let mut state = AgentState::Running;
+        if !self.setup.record.healthy {
+            state = AgentState::Starting;
+            reason.add(readiness::waiting_for(&self.order.spec));
+            reason.details.not_listening = self.order.spec.health.is_none();
+        }
+        if let Some(words) = self.origin.words() {
+            reason.add(words);
+        }
+        let saves = &self.actor.files.status;
+        let failure = saves.unsaved.borrow().clone();
+        self.setup.explain(&mut reason, failure.is_none());
+        if let Some(note) = saves.note() {
+            reason.add(note);
+        }
+        if let Some(why) = failure {
+            reason.add_save_failure(why);
+        }
+        self.actor
+            .report_reason(self.order, state, reason, self.setup.record.restarts);
     }
 
     pub(super) fn report(&self, state: AgentState, reason: String) {

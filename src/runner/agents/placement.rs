@@ -40,6 +40,7 @@ use crate::{
     jobs::{LAST_OUTPUT, Outcome},
     model::{AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, Revision},
     process::{program::AgentIdentity, shim_link::ShimExit},
+    reason::Reason,
 };
 
 /// The pauses between starts, and how long a process must have run for them to begin anew.
@@ -204,13 +205,13 @@ impl Actor {
             let Some(saved) = Box::pin(self.files.carrier.carry_over(order)).await else {
                 return;
             };
-            let words = self
+            let reason = self
                 .files
                 .schedule
                 .save_before_leaving(&saved, "stopped as requested".into(), 0)
                 .await;
             self.context.facilities.export.flushed(LAST_OUTPUT).await;
-            self.report(order, AgentState::Stopped, words, 0);
+            self.report_reason(order, AgentState::Stopped, reason, 0);
         }
     }
 
@@ -259,17 +260,18 @@ impl Actor {
             crashes.retain(|at: &Instant| at.elapsed() < CRASHES_WITHIN);
             crashes.extend((code != 0).then(Instant::now));
             if crashes.len() >= CRASHES {
-                let words = self
+                let reason = self
                     .files
                     .schedule
                     .save_before_leaving(order, words, restarts)
                     .await;
-                return self.report(order, AgentState::CrashLoop, words, restarts);
+                return self.report_reason(order, AgentState::CrashLoop, reason, restarts);
             }
             let pause = backoff.pause();
             restarts = restarts.saturating_add(1);
-            let words = format!("{words}; starts again in {:.1} s", pause.as_secs_f64());
-            self.report(order, AgentState::Starting, words, restarts);
+            let mut reason = Reason::from(format!("{words}; starts again in {:.1} s", pause.as_secs_f64()));
+            reason.details.last_exit = Some(code);
+            self.report_reason(order, AgentState::Starting, reason, restarts);
             tokio::select! {
                 () = sleep(pause) => {}
                 () = self.dismissed(order) => return,

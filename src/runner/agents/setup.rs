@@ -17,13 +17,14 @@ use crate::{
     http::Listener,
     isolation::{account::Account, gpus},
     liveness::boot_instant::BootInstant,
-    model::{AgentSpec, FILES_NOTE, OutputPolicy},
+    model::{AgentSpec, OutputPolicy},
     process::{
         handle::{Launch, Wiring},
         output::{Dropped, LogLabels},
         program::AgentIdentity,
         shim_link::NewTether,
     },
+    reason::Reason,
     streams::proxy,
 };
 
@@ -38,7 +39,7 @@ pub(crate) struct Setup {
     pub files: InputFiles,
     /// Where its output may be dropped.
     pub dropped: Option<Dropped>,
-    /// The clauses about its kept files in the replica's reason.
+    /// The notes about its kept files.
     notes: Vec<String>,
 }
 
@@ -203,9 +204,7 @@ impl Setup {
                 .variable("HOME")
                 .is_none_or(|home| *home != *kept_dir.join(kept::HOME))
         {
-            notes.push(format!(
-                "{FILES_NOTE}$HOME is not kept, because it is not the private home, $QUORATE_WORK_DIR"
-            ));
+            notes.push("$HOME is not kept, because it is not the private home, $QUORATE_WORK_DIR".into());
         }
         let drops = spec.output == OutputPolicy::Drop;
         Ok((
@@ -220,19 +219,21 @@ impl Setup {
         ))
     }
 
-    /// Its clauses of the replica's reason. A reason is limited, and the long notes must not displace a failure to save.
-    pub(crate) fn words(&self, with_notes: bool) -> impl Iterator<Item = String> {
+    /// Adds its clauses to the replica's reason. A reason is limited, and the long notes must not displace a failure to save.
+    pub(crate) fn explain(&self, reason: &mut Reason, with_notes: bool) {
         let Record { gpus, inputs, .. } = &self.record;
-        let limit = self.launch.options.limit.words().map(str::to_owned);
-        let gpus = (!gpus.is_empty()).then(|| format!("GPU {}", gpus::devices(gpus)));
-        let inputs = inputs
-            .iter()
-            .map(|(key, version)| format!("{key} at version {version}"));
-        limit
-            .into_iter()
-            .chain(gpus)
-            .chain(self.notes.iter().filter(move |_| with_notes).cloned())
-            .chain(inputs)
+        if let Some(limit) = self.launch.options.limit.words() {
+            reason.add(limit);
+        }
+        if !gpus.is_empty() {
+            reason.add(format!("GPU {}", gpus::devices(gpus)));
+        }
+        if with_notes {
+            self.notes.iter().for_each(|note| reason.add_files_note(note));
+        }
+        for (key, version) in inputs {
+            reason.add(format!("{key} at version {version}"));
+        }
     }
 }
 

@@ -138,6 +138,7 @@ mod tests {
             restarts: 0,
             number: 0,
             exit_code: None,
+            details: Default::default(),
         }
     }
 

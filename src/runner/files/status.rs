@@ -27,7 +27,7 @@ struct Known {
 pub(crate) struct SaveStatus {
     orders: watch::Receiver<DesiredPlacement>,
     known: Mutex<Known>,
-    /// Why the last save of the state directory failed, as a clause of the replica's reason.
+    /// Why the last save of the state directory failed.
     pub unsaved: watch::Sender<Option<String>>,
     barrier: Mutex<Arc<Barrier>>,
 }
@@ -105,10 +105,9 @@ impl SaveStatus {
         self.known().hidden = Some(save);
     }
 
-    /// The clauses about the state directory in the replica's reason. A failure must come last.
-    pub(crate) fn words(&self) -> impl Iterator<Item = String> + use<> {
-        let note = self.known().note.map(str::to_owned);
-        note.into_iter().chain(self.unsaved.borrow().clone())
+    /// Why saves cost more than usual, as a clause of the replica's reason.
+    pub(crate) fn note(&self) -> Option<&'static str> {
+        self.known().note
     }
 
     pub(crate) fn set_note(&self, note: Option<&'static str>) {

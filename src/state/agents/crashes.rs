@@ -20,9 +20,6 @@ const LONGEST_DELAY_IN_LOOP: Duration = Duration::from_secs(5 * 60);
 /// Moves that are further apart are not consecutive.
 const CONSECUTIVE: Duration = Duration::from_secs(30 * 60);
 
-/// How a runner's reason begins when it restarts a process that succeeded, under `restart = "always"`.
-const CLEAN_EXIT: &str = "exited with status 0";
-
 impl State {
     /// Records the end of a process that its runner does not restart.
     pub(super) fn note_end(&mut self, known: &Arc<Placement>, mut seen: Placement, exit_code: Option<u8>) {
@@ -56,7 +53,7 @@ impl State {
     }
 
     /// Records when a replica was restarted. Returns the replica if the report shows that it fails repeatedly, or for good.
-    pub(super) fn note_restarts(&mut self, known: &Placement, seen: &Placement) -> Option<ReplicaId> {
+    pub(crate) fn note_restarts(&mut self, known: &Placement, seen: &Placement) -> Option<ReplicaId> {
         if !self.is_v3() || seen.role != PlacementRole::Active || !self.shall_run(known) {
             return None;
         }
@@ -64,7 +61,7 @@ impl State {
         if restarted || seen.state == AgentState::CrashLoop {
             self.change_replica(known.replica, |replica| replica.restarted_at = now);
         }
-        let crashed = restarted && seen.state == AgentState::Starting && !seen.reason.starts_with(CLEAN_EXIT);
+        let crashed = restarted && seen.state == AgentState::Starting && seen.details.last_exit != Some(0);
         let has_failed = matches!(seen.state, AgentState::Failed | AgentState::CrashLoop);
         (has_failed || crashed && seen.restarts >= 2).then_some(known.replica)
     }

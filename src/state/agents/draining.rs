@@ -4,7 +4,6 @@
 //! or the loss of the other replicas also ends a drain that is under way. A job gets its time before it is told to stop: see
 //! [`super::jobs`].
 
-use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
     State,
     model::{
@@ -42,7 +41,7 @@ impl State {
         agent.desired != Desired::Running
             || agent.spec.kind == AgentKind::Job
             || placement.displaced.is_some()
-            || placement.reason == RESUMED_WHILE_STOPPING
+            || placement.details.resumed_while_stopping
             || container.is_none_or(|one| self.is_forced(one, self.now))
     }
 

@@ -11,12 +11,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+use super::placement::leaving;
 use crate::{
     Decision, State,
     command::{EmergencyCommand, Outcome, Rejection},
     model::{
         Agent, AgentId, Constraints, Container, ContainerState, Desired, DisconnectPolicy, EmergencyStop,
         EmergencyStopId, EventType, Name, ObjectKind, Subject, named::named,
+        sentences::RESUMED_WHILE_STOPPING,
     },
 };
 
@@ -26,11 +28,6 @@ pub(crate) const MAX_ACTIVE: usize = 100;
 pub(crate) const KEEP_RESUMED: usize = 100;
 /// An entry pauses or resumes no further agent after this many replicas.
 pub(crate) const BATCH: usize = 5_000;
-
-/// The reason of a placement that was still stopping when its agent was resumed. Reports are compared with it, so a change
-/// needs a new cluster version.
-pub(super) const RESUMED_WHILE_STOPPING: &str =
-    "the emergency stop was resumed; the replica starts again once its old process has stopped";
 
 /// The effect of emergency stops on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,7 +211,9 @@ impl State {
         if agent.desired == Desired::Paused {
             let stopping: Vec<_> = self.placements_of(agent.id).cloned().collect();
             for placement in &stopping {
-                self.stop_placement(placement, RESUMED_WHILE_STOPPING);
+                let mut stopped = leaving(placement, RESUMED_WHILE_STOPPING);
+                stopped.details.resumed_while_stopping = true;
+                self.stop_placement_as(placement, stopped);
             }
             if let Some(agent) = self.agents.get(&agent.id).cloned() {
                 self.change_desired(&agent, Desired::Running, "");

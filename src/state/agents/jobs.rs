@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
     State,
     cluster::quota::bounded,
@@ -102,7 +101,7 @@ impl State {
                 .is_some_and(|one| one.drain.is_some())
                 && self.agents.get(&known.replica.agent).is_some_and(is_wanted)
                 && known.displaced.is_none()
-                && known.reason != RESUMED_WHILE_STOPPING
+                && !known.details.resumed_while_stopping
         };
         if is_unknown && known.role == PlacementRole::Active && (self.shall_run(known) || is_drained()) {
             self.end_as_unknown(known.replica);

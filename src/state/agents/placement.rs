@@ -13,7 +13,7 @@ use crate::{
     command::{Binding, Outcome, Preemption, Rejection},
     model::{
         AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, Placement, PlacementId,
-        PlacementRole, ReplicaId,
+        PlacementRole, ReplicaId, StatusDetails,
     },
 };
 
@@ -72,6 +72,7 @@ impl State {
             role,
             state: AgentState::Assigned,
             reason: format!("placed in container `{}`", self.container_name(container)),
+            details: StatusDetails::default(),
             restarts: 0,
             reporter: 0,
             reported: 0,
@@ -158,10 +159,14 @@ impl State {
 
     /// Requests that a placement stop. Its replica is then rescheduled if it should still run.
     pub(crate) fn stop_placement(&mut self, known: &Arc<Placement>, reason: &str) {
+        self.stop_placement_as(known, leaving(known, reason));
+    }
+
+    pub(super) fn stop_placement_as(&mut self, known: &Arc<Placement>, stopping: Placement) {
         if known.is_terminal() || planted!(ReplacedBeforeStopped) {
             self.end_placement(known, None);
         } else if !known.leaving {
-            self.replace_placement(known, leaving(known, reason));
+            self.replace_placement(known, stopping);
         }
     }
 
@@ -170,6 +175,7 @@ impl State {
         let told = Placement {
             state,
             reason: reason.to_owned(),
+            details: StatusDetails::default(),
             ..(**known).clone()
         };
         self.replace_placement(known, told);
@@ -252,7 +258,8 @@ impl State {
         }
     }
 
-    pub(crate) fn put_placement(&mut self, placement: Placement) {
+    pub(crate) fn put_placement(&mut self, mut placement: Placement) {
+        self.keep_storable(&mut placement);
         let placement = Arc::new(placement);
         self.index
             .note_placement(&placement, self.holding(&placement).as_deref());
@@ -277,6 +284,7 @@ impl State {
     /// the container's set of placements stays the one that its session has looked at.
     pub(super) fn observe_placement(&mut self, old: &Placement, mut new: Placement) {
         new.version = self.revision;
+        self.keep_storable(&mut new);
         self.index.restarts = self.index.restarts - u64::from(old.restarts) + u64::from(new.restarts);
         self.index.note_saves(&new);
         if old.save_failure().is_some() != new.save_failure().is_some() {
@@ -356,10 +364,11 @@ pub(crate) fn of_replica<'a>(
     ids.filter_map(|id| placements.get(id))
 }
 
-fn leaving(known: &Placement, reason: &str) -> Placement {
+pub(super) fn leaving(known: &Placement, reason: &str) -> Placement {
     Placement {
         state: AgentState::Stopping,
         reason: reason.to_owned(),
+        details: StatusDetails::default(),
         leaving: true,
         ..known.clone()
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::emergency::RESUMED_WHILE_STOPPING;
 use crate::{
     State,
     cluster::quota::bounded,
     model::{
-        AgentState, Container, ContainerId, Desired, Placement, PlacementRole, session::PlacementReport,
+        AgentState, Container, ContainerId, Desired, Placement, PlacementRole, sentences,
+        session::PlacementReport,
     },
 };
 
@@ -24,8 +24,10 @@ impl State {
     /// Takes a report of a container's runner in.
     pub(crate) fn report(&mut self, container: &Container, report: &PlacementReport) {
         let reported = self.reported(container, report);
-        if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal()) {
-            self.note_unsaved(known, &report.reason);
+        if let Some((known, _)) = reported.as_ref().filter(|_| report.state.is_terminal())
+            && let Some(why) = &report.details.last_save_failure
+        {
+            self.note_unsaved(known, why);
         }
         if let Some((known, _)) = &reported {
             self.count_restarts(known, report);
@@ -99,17 +101,25 @@ impl State {
         } else {
             seen.state = report.state;
             seen.reason = bounded(&report.reason);
+            seen.details = report.details.bounded();
             let unbroken = known.running_since.filter(|_| known.restarts == report.restarts);
             seen.running_since = (report.state == AgentState::Running).then(|| unbroken.unwrap_or(self.now));
         }
         (seen != *known).then_some((known, Some(seen)))
     }
 
+    /// Before cluster version 5 the details are not stored, so a placement has those that a snapshot would restore.
+    pub(super) fn keep_storable(&self, placement: &mut Placement) {
+        if !self.is_v5() {
+            placement.details = sentences::read(placement.state, &placement.reason);
+        }
+    }
+
     /// Whether a placement is stopped only for now. Work that it finished before it heard of that is not done again.
     fn is_interrupted(&self, placement: &Placement) -> bool {
         self.agents.get(&placement.replica.agent).is_some_and(|agent| {
             let moves = self.index.moving.contains_key(&placement.replica);
-            let was_paused = placement.leaving && placement.reason == RESUMED_WHILE_STOPPING;
+            let was_paused = placement.leaving && placement.details.resumed_while_stopping;
             placement.role == PlacementRole::Active
                 && (agent.desired == Desired::Paused || was_paused || placement.displaced.is_some() || moves)
                 && !agent.is_outdated(placement)

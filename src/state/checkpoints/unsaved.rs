@@ -10,21 +10,20 @@ use crate::{
     cluster::quota::bounded,
     model::{
         AgentId, Container, ContainerId, DirectoryStatus, EventType, FilesPolicy, Placement, ReplicaId,
-        Revision, Subject, Timestamp, text::NOT_SAVED,
+        Revision, Subject, Timestamp,
     },
 };
 
+const LAST_SAVE_FAILED: &str = "its last process could not save it";
+
 impl State {
-    /// Handles the last report of a placement, whose reason may say that its state directory was not saved.
-    pub(crate) fn note_unsaved(&mut self, placement: &Placement, reason: &str) {
+    /// Handles the last report of a placement, if its state directory could not be saved.
+    pub(crate) fn note_unsaved(&mut self, placement: &Placement, why: &str) {
         let has_directory = self.spec_of(placement).is_some_and(|spec| spec.has_saves())
             || self.carried_files(placement).is_some();
-        let Some((_, why)) = reason
-            .split_once(&format!("; {NOT_SAVED}"))
-            .filter(|_| has_directory)
-        else {
+        if !has_directory {
             return;
-        };
+        }
         self.note_written(placement.replica);
         self.note_volume_save(placement, false);
         if self.leaves_files_behind(placement) {
@@ -34,7 +33,10 @@ impl State {
         if self.is_v3() && container.is_some_and(|one| one.capabilities.is_0_3_or_later()) {
             self.unsaved.insert(replica, placement.container);
         } else {
-            self.report_loss(replica, &format!("has ended, and {NOT_SAVED}{why}"));
+            self.report_loss(
+                replica,
+                &format!("has ended, and its state directory was not saved: {why}"),
+            );
         }
     }
 
@@ -166,12 +168,21 @@ impl State {
         })
     }
 
+    /// Why a replica's newest files are not saved, if its runner has reported that.
+    pub fn save_failure(&self, replica: ReplicaId) -> Option<&str> {
+        match self.active(replica) {
+            Some(placement) if placement.details.last_save_failure.is_some() => Some(LAST_SAVE_FAILED),
+            Some(placement) => placement.save_failure(),
+            None => self.unsaved.contains_key(&replica).then_some(LAST_SAVE_FAILED),
+        }
+    }
+
     /// The replicas whose newest files exist only in one container, each with the cause and that container.
     pub fn unsaved_replicas(&self) -> BTreeMap<ReplicaId, (&str, ContainerId)> {
         let tied = self
             .unsaved
             .keys()
-            .filter_map(|id| Some((*id, ("its last process could not save it", self.tie(*id)?.id))));
+            .filter_map(|id| Some((*id, (LAST_SAVE_FAILED, self.tie(*id)?.id))));
         let failing = self.index.failing_saves.iter().filter_map(|id| {
             let placement = self.placements.get(id)?;
             Some((

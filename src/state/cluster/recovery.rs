@@ -10,8 +10,8 @@ use crate::{
     State,
     command::{AgentCommand, Command},
     model::{
-        AgentState, ContainerId, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision, Timestamp,
-        session::PlacementReport,
+        AgentState, ContainerId, DisconnectPolicy, ManagerId, Placement, PlacementRole, Revision,
+        StatusDetails, Timestamp, session::PlacementReport,
     },
 };
 
@@ -194,6 +194,7 @@ impl State {
                 restarts: 0,
                 number: 0,
                 exit_code: None,
+                details: StatusDetails::default(),
             })
             .collect()
     }
@@ -215,6 +216,7 @@ fn unconfirmed(known: &Placement) -> Placement {
     Placement {
         state: AgentState::Assigned,
         reason: RECOVERED.into(),
+        details: StatusDetails::default(),
         reporter: 0,
         activity: None,
         ..known.clone()

@@ -21,7 +21,7 @@ use crate::{
     cluster::quota::bounded,
     model::{
         AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Placement,
-        PlacementRole, Timestamp,
+        PlacementRole, StatusDetails, Timestamp,
     },
 };
 
@@ -326,6 +326,7 @@ fn cut_over(state: &mut State, migration: &mut Migration) -> MigrationStep {
                 "moved here from container `{}`",
                 state.container_name(migration.from)
             ),
+            details: StatusDetails::default(),
             restarts: 0,
             running_since: None,
             ..(*target).clone()

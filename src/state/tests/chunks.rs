@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     command::{AgentEdit, CheckpointCommand, Stored, Writer},
-    model::{Blob, BlobId, Desired, DirectoryStatus, DrainState, EventType, OnDeadline, text::NOT_SAVED},
+    model::{Blob, BlobId, Desired, DirectoryStatus, DrainState, EventType, OnDeadline},
 };
 
 fn running() -> StateFixture {
@@ -126,10 +126,9 @@ fn unsaved(runner: &str) -> StateFixture {
 }
 
 fn stop_unsaved(bench: &mut StateFixture) {
-    let report = PlacementReport {
-        reason: format!("stopped as requested; {NOT_SAVED}disk full"),
-        ..bench.seen(1, AgentState::Stopped)
-    };
+    let mut report = bench.seen(1, AgentState::Stopped);
+    report.details.last_save_failure = Some("disk full".into());
+    let report = report.into_sentences();
     bench.say(1, 1, report).unwrap();
 }
 

@@ -62,6 +62,7 @@ impl StateFixture {
             restarts: 0,
             number: self.revision,
             exit_code: None,
+            details: Default::default(),
         };
         let (container, boot) = (one.container, self.container(one.container.0).boot);
         Command::Agent(AgentCommand::Report {

@@ -122,6 +122,7 @@ fn report_of(assigned: &Assignment, number: u64) -> PlacementReport {
         generation: assigned.generation,
         state: state_of(assigned),
         exit_code: None,
+        details: Default::default(),
         reason: reason.to_owned(),
         restarts: 0,
         number,

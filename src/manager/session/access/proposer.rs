@@ -125,8 +125,11 @@ impl RunnerProposer {
         })
     }
 
-    /// What the runner observed of placements.
-    pub(in crate::session) fn report(&self, reports: Vec<PlacementReport>) -> Command {
+    /// What the runner observed of placements, in a form that every manager of the cluster can decode.
+    pub(in crate::session) fn report(&self, mut reports: Vec<PlacementReport>) -> Command {
+        if !self.consensus.state().is_v5() {
+            reports = reports.into_iter().map(PlacementReport::into_sentences).collect();
+        }
         Command::Agent(AgentCommand::Report {
             container: self.container,
             boot: self.boot,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    model::{PlacementId, Revision, session::PlacementReport},
+    model::{MAX_REPLICA_REASON, PlacementId, Revision, session::PlacementReport},
     session::connection::outbox::Waiting,
 };
 
@@ -12,9 +12,6 @@ pub(in crate::session) const BATCH: usize = 200;
 
 /// Placements whose reports may wait.
 const MOST: usize = 20_000;
-
-/// Characters of a reason that are passed on; apply keeps no more.
-const REASON: usize = 512;
 
 /// The latest report of each placement.
 #[derive(Default)]
@@ -64,9 +61,10 @@ fn order(report: &PlacementReport) -> (Revision, u64) {
 
 /// A report as it goes into the log.
 pub(in crate::session) fn bounded(mut report: PlacementReport) -> PlacementReport {
-    if let Some((end, _)) = report.reason.char_indices().nth(REASON) {
+    if let Some((end, _)) = report.reason.char_indices().nth(MAX_REPLICA_REASON) {
         report.reason.truncate(end);
     }
+    report.details = report.details.bounded();
     report
 }
 
@@ -102,6 +100,7 @@ mod tests {
             restarts: 0,
             number: 0,
             exit_code: None,
+            details: Default::default(),
         }
     }
 
@@ -226,7 +225,7 @@ mod tests {
         let log = Log::answering([taken(), rejected]);
         let mut reports = Outbox::<Reports>::default();
         for agent in 0..=BATCH as u64 {
-            let reason = "ä".repeat(2 * REASON);
+            let reason = "ä".repeat(2 * MAX_REPLICA_REASON);
             reports.waiting.add(PlacementReport {
                 reason,
                 ..report(agent, 5, Running)
@@ -235,6 +234,6 @@ mod tests {
         assert_eq!(log.drain(&mut reports).await, Some(over));
         let sizes: Vec<_> = log.proposed().iter().map(Vec::len).collect();
         assert_eq!(sizes, [BATCH, 1]);
-        assert_eq!(log.proposed()[1][0].reason, "ä".repeat(REASON));
+        assert_eq!(log.proposed()[1][0].reason, "ä".repeat(MAX_REPLICA_REASON));
     }
 }

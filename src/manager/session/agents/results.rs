@@ -5,7 +5,6 @@
 
 use super::reports::{BATCH, bounded};
 use crate::{
-    command::{AgentCommand, Command},
     model::session::{Hello, LIST_PART, PlacementReport},
     session::{Core, access::proposer::RunnerProposer},
 };
@@ -35,11 +34,9 @@ impl JobResults {
             // Until the runner is admitted, it reports on behalf of its predecessor.
             let boot = state.container(container).map(|known| known.boot);
             if let Some(boot) = boot.filter(|_| !reports.is_empty()) {
-                let command = Command::Agent(AgentCommand::Report {
-                    container,
-                    boot,
-                    reports,
-                });
+                let mut predecessor = author.clone();
+                predecessor.boot = boot;
+                let command = predecessor.report(reports);
                 if let Err(rejection) = author.insist(&command).await.result {
                     tracing::debug!(%container, %rejection, "the results of jobs were rejected");
                 }

@@ -18,6 +18,7 @@ fn invented(n: u64) -> PlacementReport {
         restarts: 0,
         number: n,
         exit_code: None,
+        details: Default::default(),
     }
 }
 

@@ -62,6 +62,7 @@ fn report() -> PlacementReport {
         restarts: 1,
         number: 6,
         exit_code: None,
+        details: Default::default(),
     }
 }
 

@@ -387,6 +387,7 @@ impl Bench {
             restarts: 0,
             number: self.consensus.state().revision(),
             exit_code: None,
+            details: Default::default(),
         }
     }
 

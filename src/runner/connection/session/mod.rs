@@ -36,7 +36,7 @@ use crate::{
     liveness::boot_instant::BootInstant,
     model::{
         ContainerId, Revision,
-        session::{FromManager, FromRunner, LIST_PART, spoken},
+        session::{DETAILS_VERSION, FromManager, FromRunner, LIST_PART, spoken},
     },
     process::output::TailUpload,
     security,
@@ -90,6 +90,10 @@ impl<'a> Session<'a> {
         let mut hello = runner.hello(assessment, placements)?;
         let dirs = runner.facilities.dirs.clone();
         hello.results = crate::jobs::stored_results(dirs, identity.container).await;
+        // The manager's version is not known yet.
+        for report in hello.placements.iter_mut().chain(&mut hello.results) {
+            *report = report.clone().into_sentences();
+        }
         link.send(&FromRunner::Hello {
             protocol: spoken(),
             hello,
@@ -238,7 +242,10 @@ impl<'a> Session<'a> {
 
     fn tell(&mut self) -> Result<(), SessionError> {
         let news = self.told.next(&self.reports.borrow_and_update(), LIST_PART);
-        for report in news {
+        for mut report in news {
+            if self.runner.facilities.uplink.protocol() < DETAILS_VERSION {
+                report = report.into_sentences();
+            }
             self.link.push(&FromRunner::Report(report))?;
         }
         Ok(())

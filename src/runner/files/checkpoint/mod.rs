@@ -39,6 +39,7 @@ use crate::{
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, Precondition, ReplicaId, Revision, RunnerCall, digest,
     },
+    reason::not_saved,
 };
 
 /// What the agent has sent, until it is acknowledged.
@@ -354,7 +355,7 @@ impl CheckpointFile {
             saved.map(|()| version).map_err(|why| outcome_unknown(&why))
         };
         timeout(SAVED_WITHIN, saved).await.unwrap_or_else(|_| {
-            let why = self.status.unsaved.borrow().clone();
+            let why = self.status.unsaved.borrow().as_deref().map(not_saved);
             Err(outcome_unknown(
                 why.as_deref()
                     .unwrap_or("its files were not saved in time; send it again"),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     bundles::copy::PACKAGES,
     files::disk::{dir::Dir, nofollow},
-    model::{BundleId, FILES_NOTE, Generation, text::sanitize},
+    model::{BundleId, Generation, text::sanitize},
     save_format::content_hash,
 };
 
@@ -260,7 +260,7 @@ impl Index {
         index
     }
 
-    /// The clauses of the replica's reason about the files that both it and the bundle have.
+    /// The notes about the files that both it and the bundle have.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> + use<> {
         let named = |paths: &BTreeSet<OsString>| {
             let name = |path: &OsString| sanitize(&path.to_string_lossy(), 40).replace([';', ':'], "?");
@@ -270,12 +270,12 @@ impl Index {
         };
         let replaced = named(&self.replaced).map(|paths| {
             format!(
-                "{FILES_NOTE}the deploy replaced {paths}, and moved the replica's version to ../replaced/{}",
+                "the deploy replaced {paths}, and moved the replica's version to ../replaced/{}",
                 self.generation
             )
         });
         let hidden = named(&self.hidden)
-            .map(|paths| format!("{FILES_NOTE}the replica's own {paths} is used, and not the bundled one"));
+            .map(|paths| format!("the replica's own {paths} is used, and not the bundled one"));
         replaced.into_iter().chain(hidden)
     }
 }

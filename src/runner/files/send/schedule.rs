@@ -20,8 +20,9 @@ use crate::{
     },
     blocking,
     files::{remote::PAUSES, status::SaveStatus, store::marker::Marker},
-    model::{AgentState, text::NOT_SAVED},
+    model::AgentState,
     process::shims::Shims,
+    reason::{Reason, not_saved},
 };
 
 /// The interval between checks for changes, and so between the saves of a program that keeps writing.
@@ -135,14 +136,14 @@ impl Schedule {
     /// Reports a long lag, unless its cause is reported already.
     fn report_lag(&self) {
         if self.status.unsaved.borrow().is_none() {
-            self.set_unsaved(Some(format!("{NOT_SAVED}{LAGGING}")));
+            self.set_unsaved(Some(LAGGING.into()));
         }
     }
 
     fn set_unsaved(&self, unsaved: Option<String>) {
         if *self.status.unsaved.borrow() != unsaved {
-            if let Some(reason) = &unsaved {
-                tracing::warn!(replica = %self.assignment.replica, "{reason}");
+            if let Some(why) = &unsaved {
+                tracing::warn!(replica = %self.assignment.replica, "{}", not_saved(why));
             }
             self.status.unsaved.send_replace(unsaved);
         }
@@ -168,30 +169,31 @@ impl Schedule {
         tokio::select! {
             saved = self.save(order, None) => saved.map(drop),
             () = deadline => {
-                let reason = format!("{NOT_SAVED}the runner is shutting down");
-                tracing::warn!(replica = %self.assignment.replica, "{reason}");
+                let reason = "the runner is shutting down".to_owned();
+                tracing::warn!(replica = %self.assignment.replica, "{}", not_saved(&reason));
                 Err(SaveError { reason, is_temporary: false })
             }
         }
     }
 
-    /// Saves the directory before the placement reports its end. Returns `reason`, with a clause added if the save failed.
+    /// Saves the directory before the placement reports its end. Returns `reason`, with the failure added if there is one.
     pub(crate) async fn save_before_leaving(
         &self,
         order: &DesiredPlacement,
         reason: String,
         restarts: u32,
-    ) -> String {
-        match self.save_within(order, restarts, LAST_SAVE_WITHIN).await {
-            Ok(()) => reason,
-            Err(failure) => format!("{reason}; {failure}"),
+    ) -> Reason {
+        let mut reason = Reason::from(reason);
+        if let Err(why) = self.save_within(order, restarts, LAST_SAVE_WITHIN).await {
+            reason.add_last_save_failure(why);
         }
+        reason
     }
 
     /// Saves the directory after an exit, and retries temporary failures for up to `limit`.
     ///
     /// # Errors
-    /// A clause for the replica's reason.
+    /// Why the save failed.
     pub(crate) async fn save_within(
         &self,
         order: &DesiredPlacement,
@@ -213,7 +215,7 @@ impl Schedule {
             self.assignment.report(
                 order,
                 AgentState::Stopping,
-                format!("{}; trying again", failure.reason),
+                format!("{}; trying again", not_saved(&failure.reason)),
                 restarts,
             );
             sleep(pauses.next_max_delay()).await;
@@ -241,9 +243,8 @@ impl Schedule {
                     sleep(pauses.pause()).await
                 }
                 Err(failure) => {
-                    let reason = format!("{NOT_SAVED}{}", failure.reason);
-                    self.set_unsaved(Some(reason.clone()));
-                    return Err(SaveError { reason, ..failure });
+                    self.set_unsaved(Some(failure.reason.clone()));
+                    return Err(failure);
                 }
             }
         }

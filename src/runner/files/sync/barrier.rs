@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::model::text::NOT_SAVED;
+use crate::reason::not_saved;
 
 /// The longest wait for a save. An election and a new session fit in.
 const HOLD: Duration = Duration::from_secs(20);
@@ -34,7 +34,7 @@ impl Progress {
         let failed = self.failed.as_ref().filter(|(began, _)| *began > since);
         let why = failed.map(|(_, why)| why.as_str());
         let why = why.or(self.ended.map(|_| "its process ended first"))?;
-        Some(Err(format!("{NOT_SAVED}{why}")))
+        Some(Err(not_saved(why)))
     }
 }
 
@@ -74,13 +74,13 @@ impl Barrier {
         progress.outcome(since).unwrap_or_else(|| {
             let slow =
                 || format!("a save takes over {HOLD:?}, which is too long for the output that waits for it");
-            let reason = format!("{NOT_SAVED}{}", progress.delay.clone().unwrap_or_else(slow));
+            let why = progress.delay.clone().unwrap_or_else(slow);
             self.unsaved.send_if_modified(|unsaved| {
                 let is_news = unsaved.is_none();
-                unsaved.get_or_insert_with(|| reason.clone());
+                unsaved.get_or_insert_with(|| why.clone());
                 is_news
             });
-            Err(reason)
+            Err(not_saved(&why))
         })
     }
 
@@ -166,7 +166,7 @@ mod tests {
         barrier.record_failure(later().await, "no quorum", true);
         let why = barrier.wait(since).await.unwrap_err();
         assert!(why.ends_with("no quorum"), "{why}");
-        assert_eq!(*unsaved.borrow(), Some(why));
+        assert_eq!(unsaved.borrow().as_deref().map(not_saved), Some(why));
     }
 
     #[tokio::test(start_paused = true)]

@@ -267,6 +267,7 @@ fn each_replica_has_a_placement_and_an_epoch_of_its_own() {
             restarts: 0,
             number: bench.revision,
             exit_code: None,
+            details: Default::default(),
         };
         bench.say(2, 1, report).unwrap();
     }

@@ -258,6 +258,26 @@ fn a_resume_waits_for_the_old_process_and_does_not_repeat_a_finished_job() {
 }
 
 #[test]
+fn a_resumed_job_is_recognized_by_its_flag_and_not_by_its_reason() {
+    let mut bench = cluster(&["x"]).at_version(5);
+    bench.deploy(2, |spec| spec.kind = AgentKind::Job).unwrap();
+    run_in_container(&mut bench, 2);
+    stop(&mut bench, 1, "");
+    resume(&mut bench, 1);
+    let known = bench.state.active(replica(2)).unwrap().clone();
+    let mut reworded = (*known).clone();
+    reworded.reason = "resumed".into();
+    bench.state.replace_placement(&known, reworded);
+
+    let finished = PlacementReport {
+        exit_code: Some(0),
+        ..bench.seen(2, AgentState::Stopped)
+    };
+    bench.say(1, 1, finished).unwrap();
+    assert_eq!(bench.agent(2).state, AgentState::Stopped);
+}
+
+#[test]
 fn a_replica_is_unreachable_while_its_process_may_run() {
     let mut bench = cluster(&["x"]);
     for n in [2, 3] {

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod deploy;
+mod details;
 mod emergency;
 mod endings;
 pub(crate) mod jobs;

@@ -106,6 +106,7 @@ pub(in crate::tests) fn agent() -> impl Strategy<Value = AgentCommand> {
         restarts: 1,
         number: epoch + 1,
         exit_code: (state == AgentState::Failed).then_some(3),
+        details: Default::default(),
     });
     let reports = proptest::collection::vec(report, 1..3);
     prop_oneof![

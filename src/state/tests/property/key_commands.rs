@@ -83,6 +83,7 @@ pub(super) fn world() -> Vec<Command> {
         restarts: 0,
         number: 1,
         exit_code: None,
+        details: Default::default(),
     };
     let (boot, reports) = (1, vec![running; 2]);
     let first = Commit {

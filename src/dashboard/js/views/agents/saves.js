@@ -24,9 +24,6 @@ const ROWS = [
   { label: "Last week", step: 24 * 60 * MINUTE, cells: 7 },
 ];
 
-/** The clause of a replica's reason that reports a failing or late save. */
-const NOT_SAVED = "its state directory was not saved";
-
 /**
  * Whether the runners save the agent's files.
  * @param {Agent} agent
@@ -55,7 +52,7 @@ export function liveSaves(page, name, replica) {
 export function saveFigures({ name, replicas }, ordinal, saves) {
   const latest = saves?.at(-1);
   const lag = saves?.findLast((save) => save.lag_millis !== undefined)?.lag_millis;
-  const isBehind = replicas.find((replica) => replica.ordinal === ordinal)?.reason.includes(NOT_SAVED);
+  const isBehind = replicas.find((replica) => replica.ordinal === ordinal)?.save_failure !== undefined;
   const owner = replicas.length > 1 ? `Replica ${ordinal}, saved ` : "Saved ";
   const target = href(path`/agents/${name}/checkpoints`, { replica: ordinal > 1 ? ordinal : null });
   return [

@@ -13,6 +13,7 @@
  * @property {number} restarts
  * @property {string | null} [migration]
  * @property {{at: number, saved_at: number | null, sync?: boolean}} [went_back]
+ * @property {string} [save_failure]
  */
 /**
  * @typedef {{number: number, due: number | null, started_at: number, ended_at: number | null, result: string,
