@@ -19,7 +19,7 @@ use super::{
     },
     types::{ConfigValue, EventView, LogLine},
 };
-use crate::model::{OutputLine, OutputSource, Timestamp};
+use crate::model::{NoteKind, OutputSource, Timestamp, sentences};
 
 /// A manager sends something at least every 15 s; after this silence the connection is given up.
 const SILENCE: Duration = Duration::from_secs(40);
@@ -83,17 +83,17 @@ impl Logs {
         if message.event.as_deref() == Some("end") {
             return Ok(None);
         }
-        let line: LogLine = message.read()?;
+        let mut line: LogLine = message.read()?;
+        // A manager of 0.4.0 sends no kind.
+        if line.source == OutputSource::Note && line.kind.is_none() {
+            line.kind = Some(sentences::read_note(line.text.as_bytes()));
+        }
         if !std::mem::take(&mut self.feed.broke) {
             return Ok(Some(line));
         }
-        let note = OutputLine::RECONNECTED.as_bytes();
-        Ok(Some(LogLine::new(
-            self.held.insert(line).at,
-            OutputSource::Note,
-            false,
-            note,
-        )))
+        let at = self.held.insert(line).at;
+        let text = "the connection to a manager broke, and the log goes on where it was";
+        Ok(Some(LogLine::note(at, NoteKind::Reconnected, text)))
     }
 }
 

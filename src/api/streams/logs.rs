@@ -27,8 +27,8 @@ use crate::{
     api_types::{LogLine, StreamMessage},
     http::{Code, Problem, quota::QuotaPermit},
     model::{
-        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, OutputBatch, OutputLine, OutputPull, OutputQuery,
-        OutputSource, OutputStart, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
+        Agent, ContainerId, MAX_STREAM_FRAME_BYTES, Name, NoteKind, OutputBatch, OutputPull, OutputQuery,
+        OutputStart, PlacementId, ReplicaId, StreamService, Timestamp, error_chain,
     },
     openapi::parameters::{LastLine, OfReplica},
     request::{
@@ -269,7 +269,10 @@ impl Reader {
             let name = state
                 .container(container)
                 .map_or_else(|| container.to_string(), |one| one.name.to_string());
-            self.note(&format!("the replica was rescheduled to container `{name}`"));
+            self.note(
+                NoteKind::Other,
+                &format!("the replica was rescheduled to container `{name}`"),
+            );
         }
         Some(LogSource {
             container,
@@ -297,6 +300,7 @@ impl Reader {
                     && self.tell_retained("its container has discarded the log").await == Retained::Nothing
                 {
                     self.note(
+                        NoteKind::Other,
                         "there is no log: no process was started, or its container has discarded the log",
                     );
                 }
@@ -325,13 +329,18 @@ impl Reader {
         self.source = more.then_some(source);
     }
 
-    /// Ends a log that its container cannot deliver. Clients fail if the last note is [`OutputLine::UNREADABLE`].
+    /// Ends a log that its container cannot deliver. Clients fail if the last note is [`NoteKind::Unreadable`].
     async fn give_up(&mut self, is_gone: bool, why: &str) {
         match self.tell_retained(why).await {
             Retained::End => {}
-            Retained::Part if is_gone => self.note(&format!("any later {}", OutputLine::NOT_KEPT)),
+            Retained::Part if is_gone => {
+                self.note(NoteKind::NotKept, "any later lines are not kept any more")
+            }
             // A container that is only unreachable still has the rest.
-            Retained::Part | Retained::Nothing => self.note(&format!("{}: {why}", OutputLine::UNREADABLE)),
+            Retained::Part | Retained::Nothing => self.note(
+                NoteKind::Unreadable,
+                &format!("the rest of this log can't be read: {why}"),
+            ),
         }
     }
 
@@ -342,13 +351,13 @@ impl Reader {
         let Some(last) = lines.last().filter(|last| last.number >= query.after) else {
             return Retained::Nothing;
         };
-        let is_exit =
-            last.source == OutputSource::Note && last.text.starts_with(OutputLine::ENDED.as_bytes());
+        let is_exit = last.kind() == Some(NoteKind::Ended);
         let is_news = last.number > query.after;
         if is_news {
-            self.note(&format!(
-                "showing the tail of this log that the managers retained: {why}"
-            ));
+            self.note(
+                NoteKind::Other,
+                &format!("showing the tail of this log that the managers retained: {why}"),
+            );
             let lines = OutputStart::select(lines, &query);
             self.tell(&OutputBatch { lines, more: false });
         }
@@ -395,20 +404,18 @@ impl Reader {
         for line in &batch.lines {
             let missing = line.number.saturating_sub(self.cursor.line).saturating_sub(1);
             if missing > 0 && (self.cursor.line > 0 || self.tail.is_none() && self.since == Timestamp(0)) {
-                self.note(&format!("{missing} {}", OutputLine::NOT_KEPT));
+                self.note(
+                    NoteKind::NotKept,
+                    &format!("{missing} lines are not kept any more"),
+                );
             }
             (self.cursor.line, self.tail) = (line.number, None);
-            self.push(&LogLine::new(line.at, line.source, line.partial, &line.text));
+            self.push(&LogLine::from(line));
         }
     }
 
-    fn note(&mut self, text: &str) {
-        self.push(&LogLine::new(
-            SystemTime::now().into(),
-            OutputSource::Note,
-            false,
-            text.as_bytes(),
-        ));
+    fn note(&mut self, kind: NoteKind, text: &str) {
+        self.push(&LogLine::note(SystemTime::now().into(), kind, text));
     }
 
     fn push(&mut self, line: &LogLine) {

@@ -21,10 +21,7 @@ use crate::{
         types::{AgentView, CheckpointView, RestoreRequest, RestoreView, SavedFile},
     },
     connection::timeouts::patiently,
-    model::{
-        AgentState, Desired, ObjectKind,
-        text::{NOT_RESTORED, escaped},
-    },
+    model::{AgentState, Desired, ObjectKind, text::escaped},
     output::{Row, age, all_pages, bytes, moment, or_dash},
     terminal::units::lifetime,
 };
@@ -178,7 +175,7 @@ pub(super) async fn check_not_cancelled(client: &Client, name: &str, revision: u
     };
     let events = patiently(async || client.events(&filter, true, &Page::default()).await).await?;
     let mut later = events.items.iter().filter(|one| one.id.revision > revision);
-    match later.find(|one| one.reason.ends_with(NOT_RESTORED)) {
+    match later.find(|one| one.restore_cancelled) {
         None => Ok(()),
         Some(event) => Err(CliError::local(
             format!("agent {name}: {}", event.reason),

@@ -15,7 +15,7 @@ use crate::{
         AgentAction, Client, ClientError, ExecTarget, LogFilter,
         types::{AgentView, LogLine, ReplicaView},
     },
-    model::{AgentKind, AgentState, ExecOutput, OutputLine, OutputSource, text::escaped_text},
+    model::{AgentKind, AgentState, ExecOutput, NoteKind, OutputSource, text::escaped_text},
 };
 
 const POLL: Duration = Duration::from_millis(100);
@@ -206,10 +206,6 @@ impl Submitted {
     }
 }
 
-fn is_note(line: &LogLine, start: &str) -> bool {
-    line.source == OutputSource::Note && line.text.starts_with(start)
-}
-
 /// Shows the output of the first process of the replica that `started` names. Returns whether it was shown to its end.
 /// `announced` receives the last port that it says it listens on.
 async fn follow(
@@ -229,7 +225,7 @@ async fn follow(
     };
     let mut log = client.agent_logs(&change.spec.name, filter).await?;
     while let Some(line) = log.next().await? {
-        if is_note(&line, OutputLine::ENDED) {
+        if line.kind == Some(NoteKind::Ended) {
             return Ok(true);
         }
         announced.set(announced_port(&line.text).or(announced.get()));
@@ -280,7 +276,7 @@ async fn show_failed(
 
 /// The lines of the process that got furthest. A crashing program runs several times, and a revert may cut the last run short.
 fn longest_run(lines: &[LogLine]) -> &[LogLine] {
-    let processes = lines.split(|line| is_note(line, OutputLine::STARTED));
+    let processes = lines.split(|line| line.kind == Some(NoteKind::Started));
     processes.max_by_key(|lines| lines.len()).unwrap_or_default()
 }
 

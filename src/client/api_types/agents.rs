@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::model::{
-    AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, JobRun, Name, OutputSource,
-    PlacementId, Revision, Rollout, Timestamp,
-    text::{LAST_WORDS, without_output},
+    AgentId, AgentSpec, AgentState, ContainerId, Desired, Generation, JobRun, Name, NoteKind, OutputLine,
+    OutputSource, PlacementId, Revision, Rollout, Timestamp,
+    text::{quotes_output, without_output},
 };
 
 /// What stands in place of a value that is not shown.
@@ -86,7 +86,7 @@ impl AgentView {
     pub fn has_output(&self) -> bool {
         let replicas = self.replicas.iter().map(|replica| &replica.reason);
         let mut reasons = replicas.chain(self.rollout.as_ref().map(|rollout| &rollout.reason));
-        reasons.any(|reason| reason.contains(LAST_WORDS))
+        reasons.any(|reason| quotes_output(reason))
     }
 
     /// Whether there is an environment to hide.
@@ -293,6 +293,9 @@ pub struct LogLine {
     pub at: Timestamp,
     /// The source of the line.
     pub source: OutputSource,
+    /// What a note reports. Absent for the program's own output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<NoteKind>,
     /// The text, without the line terminator. Bytes that are not valid UTF-8 are replaced.
     pub text: String,
     /// The raw bytes in base64; present only if they are not valid UTF-8.
@@ -303,16 +306,30 @@ pub struct LogLine {
     pub partial: bool,
 }
 
+impl From<&OutputLine> for LogLine {
+    fn from(line: &OutputLine) -> Self {
+        let is_binary = str::from_utf8(&line.text).is_err();
+        Self {
+            at: line.at,
+            source: line.source,
+            kind: line.kind(),
+            text: String::from_utf8_lossy(&line.text).into_owned(),
+            base64: is_binary.then(|| BASE64.encode(&line.text)),
+            partial: line.partial,
+        }
+    }
+}
+
 impl LogLine {
-    /// The line with these bytes.
-    pub fn new(at: Timestamp, source: OutputSource, partial: bool, bytes: &[u8]) -> Self {
-        let base64 = str::from_utf8(bytes).is_err().then(|| BASE64.encode(bytes));
+    /// A note that is not part of the stored log.
+    pub fn note(at: Timestamp, kind: NoteKind, text: &str) -> Self {
         Self {
             at,
-            source,
-            text: String::from_utf8_lossy(bytes).into_owned(),
-            base64,
-            partial,
+            source: OutputSource::Note,
+            kind: Some(kind),
+            text: text.to_owned(),
+            base64: None,
+            partial: false,
         }
     }
 

@@ -105,9 +105,6 @@ pub fn byte_size(count: u64) -> String {
 /// Precedes the output of a process or health check in a reason. Runners of all releases write it.
 pub const LAST_WORDS: &str = "; its last words: ";
 
-/// Ends the reason of the event that reports a cancelled restore.
-pub const NOT_RESTORED: &str = "was not restored, because its volumes have writes that are in no save";
-
 /// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
 ///
 /// The quotation has no end marker, so everything after it is dropped, except for known advice at the end. Events are built

@@ -7,7 +7,7 @@
 //! [`StatusDetails`] are encoded only if they differ from what [`read`] returns. Old data is therefore written back byte for byte.
 
 use super::{MAX_REPLICA_REASON, StatusDetails};
-use crate::{AgentState, text::sanitize};
+use crate::{AgentState, Event, EventType, NoteKind, text::sanitize};
 
 const RUNNING: &str = "running as process";
 const NOT_SAVED: &str = "its state directory was not saved: ";
@@ -18,6 +18,15 @@ const FILES_NOTE: &str = "files: ";
 /// The reason of a placement with [`StatusDetails::resumed_while_stopping`]. Before cluster version 5, only this text is stored.
 pub const RESUMED_WHILE_STOPPING: &str =
     "the emergency stop was resumed; the replica starts again once its old process has stopped";
+
+/// The note before the output of each process. Log files have no room for a kind, so runners still store this text.
+pub const PROCESS_STARTED: &str = "the process started";
+/// The beginning of the note after the output of each process; see [`PROCESS_STARTED`].
+pub const PROCESS_ENDED: &str = "the process ended";
+const NOT_KEPT: &str = "lines are not kept any more";
+const UNREADABLE: &str = "the rest of this log can't be read";
+
+const NOT_RESTORED: &str = "was not restored, because its volumes have writes that are in no save";
 
 /// Returns the fields that a reason of 0.4.0 or earlier implies.
 pub fn read(state: AgentState, reason: &str) -> StatusDetails {
@@ -92,4 +101,31 @@ pub fn write(state: AgentState, reason: &str, details: &StatusDetails) -> String
     });
     let room = MAX_REPLICA_REASON - tail.chars().count();
     head.chars().take(room).chain(tail.chars()).collect()
+}
+
+/// Returns the kind of a note in a runner's log file, or of one that a manager of 0.4.0 has sent.
+pub fn read_note(text: &[u8]) -> NoteKind {
+    if text == PROCESS_STARTED.as_bytes() {
+        NoteKind::Started
+    } else if text.starts_with(PROCESS_ENDED.as_bytes()) {
+        NoteKind::Ended
+    } else if text.starts_with(UNREADABLE.as_bytes()) {
+        NoteKind::Unreadable
+    } else if text.ends_with(NOT_KEPT.as_bytes()) {
+        NoteKind::NotKept
+    } else {
+        NoteKind::Other
+    }
+}
+
+/// The reason of the event that reports a cancelled restore. A stored event has no room for a code, so this text stands for one.
+pub fn cancelled_restore(ordinal: u32) -> String {
+    format!("replica {ordinal} {NOT_RESTORED}")
+}
+
+/// Whether a stored event reports a cancelled restore.
+pub fn is_cancelled_restore(event: &Event) -> bool {
+    let ordinal = || event.reason.split(' ').nth(1)?.parse().ok();
+    event.what == EventType::Failed
+        && ordinal().is_some_and(|ordinal| event.reason == cancelled_restore(ordinal))
 }

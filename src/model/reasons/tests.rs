@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     AgentId,
     AgentState::{self, CrashLoop, Failed, Running, Starting, Stopped, Stopping},
-    PlacementId, ReplicaId,
+    Event, EventId, EventType, NoteKind, PlacementId, ReplicaId, Subject, Timestamp,
     session::PlacementReport,
 };
 
@@ -168,4 +168,38 @@ proptest! {
             prop_assert_eq!(stored.starts_with("exited with status 0"), details.last_exit == Some(0));
         }
     }
+}
+
+#[test]
+fn the_notes_of_old_logs_have_their_kinds() {
+    for (text, kind) in [
+        ("the process started", NoteKind::Started),
+        ("the process ended: killed by SIGTERM", NoteKind::Ended),
+        ("12 lines are not kept any more", NoteKind::NotKept),
+        (
+            "the rest of this log can't be read: it is gone",
+            NoteKind::Unreadable,
+        ),
+        ("the replica was rescheduled to container `b`", NoteKind::Other),
+    ] {
+        assert_eq!(sentences::read_note(text.as_bytes()), kind, "{text}");
+    }
+    let later: NoteKind = serde_json::from_str(r#""of_a_later_release""#).unwrap();
+    assert_eq!(later, NoteKind::Other);
+}
+
+#[test]
+fn a_failure_that_only_ends_like_a_cancelled_restore_is_none() {
+    let cancelled = "replica 2 was not restored, because its volumes have writes that are in no save";
+    let mut event = Event {
+        id: EventId::end_of(1),
+        at: Timestamp(0),
+        subject: Subject::Agent(AgentId(1)),
+        name: None,
+        what: EventType::Failed,
+        reason: cancelled.into(),
+    };
+    assert!(sentences::is_cancelled_restore(&event));
+    event.reason = format!("no such file: {cancelled}");
+    assert!(!sentences::is_cancelled_restore(&event));
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use super::output_start::OutputStart;
-use crate::{PlacementId, ReplicaId, Timestamp};
+use crate::{PlacementId, ReplicaId, Timestamp, sentences};
 
 /// The largest frame of a stream of logs or of an exec, in bytes.
 pub const MAX_STREAM_FRAME_BYTES: usize = 128 << 10;
@@ -46,22 +46,31 @@ pub struct OutputLine {
     pub text: Bytes,
 }
 
-/// The notes that clients recognise. Runners and managers of earlier releases write them too, so the texts must not change.
-impl OutputLine {
-    /// The note before the output of each process.
-    pub const STARTED: &'static str = "the process started";
-    /// Starts the note after the output of each process.
-    pub const ENDED: &'static str = "the process ended";
-    /// Ends the note about lines that were rotated away or could not be written.
-    pub const NOT_KEPT: &'static str = "lines are not kept any more";
-    /// Starts the note about a log that is gone or unreachable.
-    pub const UNREADABLE: &'static str = "the rest of this log can't be read";
-    /// The client's note about a stream that it resumed without loss.
-    pub const RECONNECTED: &'static str =
-        "the connection to a manager broke, and the log goes on where it was";
+/// What a note in a log reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NoteKind {
+    /// A process has started.
+    Started,
+    /// A process has exited.
+    Ended,
+    /// Lines were rotated away, or could not be written.
+    NotKept,
+    /// The rest of the log cannot be read, because its container is gone or unreachable.
+    Unreadable,
+    /// The client has resumed a broken stream without loss. Managers never send this.
+    Reconnected,
+    /// Any other note.
+    #[serde(other)]
+    Other,
 }
 
 impl OutputLine {
+    /// The kind of a note; `None` for the program's own output.
+    pub fn kind(&self) -> Option<NoteKind> {
+        (self.source == OutputSource::Note).then(|| sentences::read_note(&self.text))
+    }
+
     /// The bytes that the line counts towards the limits of retained output: its text, and 32 for its number, time and source.
     pub fn weight(&self) -> usize {
         self.text.len() + 32

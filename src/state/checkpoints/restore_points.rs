@@ -14,7 +14,7 @@ use crate::{
     command::Rejection,
     model::{
         Agent, AgentId, AgentSpec, Checkpoint, EventType, Generation, PastSpec, ReplicaId, Revision, Subject,
-        text::NOT_RESTORED,
+        sentences,
     },
 };
 
@@ -178,7 +178,7 @@ impl State {
         // The last save has failed. A runner sets a directory aside, but overwrites volumes, which have the only copy of those writes.
         if self.has_unsaved_volumes(replica) {
             let name = self.agent(replica.agent).map(|agent| agent.spec.name.clone());
-            let reason = format!("replica {} {NOT_RESTORED}", replica.ordinal);
+            let reason = sentences::cancelled_restore(replica.ordinal);
             return self.tell_of(Subject::Agent(replica.agent), name, (EventType::Failed, reason));
         }
         let from = if self.is_v4() { wanted.version } else { 0 };

@@ -2,7 +2,7 @@
 
 use crate::{
     client::types::LogLine,
-    model::{OutputLine, OutputSource, Timestamp},
+    model::{NoteKind, OutputSource, Timestamp},
 };
 
 /// A longer line is printed in parts.
@@ -32,7 +32,7 @@ pub(super) struct Joiner(Vec<Text>);
 impl Joiner {
     /// Returns the lines that this part completes. Each has the time of its first part.
     pub fn push(&mut self, part: LogLine) -> Vec<Text> {
-        let interrupts = part.source == OutputSource::Note && part.text != OutputLine::RECONNECTED;
+        let interrupts = part.kind.is_some_and(|kind| kind != NoteKind::Reconnected);
         let mut lines = if interrupts { self.flush() } else { Vec::new() };
         let (partial, mut text) = (part.partial, Text::from(part));
         if let Some(at) = self.0.iter().position(|open| open.source == text.source) {
@@ -67,18 +67,40 @@ pub(super) struct Gaps {
 
 impl Gaps {
     pub fn observe(&mut self, line: &LogLine) {
-        let note = if line.source == OutputSource::Note {
-            line.text.as_str()
-        } else {
-            ""
-        };
-        self.is_cut_off = note.starts_with(OutputLine::UNREADABLE);
-        self.has_gap |= self.is_cut_off || note.ends_with(OutputLine::NOT_KEPT);
-        self.is_finished &= note != OutputLine::STARTED;
-        self.is_finished |= note.starts_with(OutputLine::ENDED);
+        self.is_cut_off = line.kind == Some(NoteKind::Unreadable);
+        match line.kind {
+            Some(NoteKind::Unreadable | NoteKind::NotKept) => self.has_gap = true,
+            Some(NoteKind::Started) => self.is_finished = false,
+            Some(NoteKind::Ended) => self.is_finished = true,
+            Some(NoteKind::Reconnected | NoteKind::Other) | None => {}
+        }
     }
 
     pub fn is_complete(&self) -> bool {
         !self.has_gap && self.is_finished
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::OutputLine;
+
+    #[test]
+    fn only_the_kind_of_a_note_decides_whether_a_log_is_complete() {
+        let mut gaps = Gaps::default();
+        let printed = OutputLine {
+            number: 1,
+            at: Timestamp(0),
+            source: OutputSource::Stdout,
+            partial: false,
+            text: "the process ended: exited with status 0".into(),
+        };
+        gaps.observe(&LogLine::from(&printed));
+        assert!(!gaps.is_complete());
+        gaps.observe(&LogLine::note(Timestamp(0), NoteKind::Ended, "done"));
+        assert!(gaps.is_complete());
+        gaps.observe(&LogLine::note(Timestamp(0), NoteKind::Unreadable, "gone"));
+        assert!(gaps.is_cut_off && !gaps.is_complete());
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::{Event, EventId, EventType, Name, ObjectKind, Timestamp, text::without_output};
+use crate::model::{Event, EventId, EventType, Name, ObjectKind, Timestamp, sentences, text::without_output};
 
 /// An event: one change of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -24,6 +24,9 @@ pub struct EventView {
     pub event: EventType,
     /// A human-readable reason.
     pub reason: String,
+    /// Whether this `failed` event reports a restore that was cancelled, because it would have overwritten unsaved volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore_cancelled: bool,
 }
 
 impl From<&Event> for EventView {
@@ -37,6 +40,7 @@ impl From<&Event> for EventView {
             event: event.what,
             // Events from before cluster version 2 may quote output.
             reason: without_output(&event.reason),
+            restore_cancelled: sentences::is_cancelled_restore(event),
         }
     }
 }

@@ -20,7 +20,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{ChangeMarker, LINE_BYTES, write::LogWriter};
 use crate::{
-    model::{OutputLine, OutputPolicy, OutputSource},
+    model::{OutputPolicy, OutputSource, sentences},
     rate_limit::{RateLimit, TokenBucket},
 };
 
@@ -64,7 +64,7 @@ impl Capture {
         thread::Builder::new().spawn(move || {
             let marker = ChangeMarker::of(&dir);
             let mut log = LogWriter::open(dir, FILE_BYTES);
-            log.note(OutputLine::STARTED);
+            log.note(sentences::PROCESS_STARTED);
             let pipes = vec![
                 Pipe::new(out, OutputSource::Stdout),
                 Pipe::new(err, OutputSource::Stderr),

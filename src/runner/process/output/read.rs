@@ -11,8 +11,8 @@ use std::{
 
 use super::{CURRENT, LINE_BYTES, ROTATED, parse};
 use crate::model::{
-    MAX_STREAM_FRAME_BYTES, OutputBatch, OutputLine, OutputQuery, OutputSource, OutputStart, Timestamp,
-    text::sanitize,
+    MAX_STREAM_FRAME_BYTES, NoteKind, OutputBatch, OutputLine, OutputQuery, OutputSource, OutputStart,
+    Timestamp, text::sanitize,
 };
 
 /// What a line takes beside its text, at most.
@@ -153,7 +153,7 @@ pub(crate) fn last_words(dir: &Path) -> Option<String> {
     let own = lines
         .iter()
         .rev()
-        .take_while(|line| line.source != OutputSource::Note || line.text != OutputLine::STARTED);
+        .take_while(|line| line.kind() != Some(NoteKind::Started));
     let said = own.filter(|line| !line.text.trim_ascii().is_empty());
     let of = |source| said.clone().find(|line| line.source == source);
     let line = of(OutputSource::Stderr).or_else(|| of(OutputSource::Stdout))?;

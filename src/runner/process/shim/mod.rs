@@ -61,7 +61,7 @@ use crate::{
         boot_instant::{Alarm, BootInstant},
         deadline::LeaseEnd,
     },
-    model::OutputLine,
+    model::sentences,
 };
 
 /// From the runner: kill everything. From anybody else it is a signal like others.
@@ -139,7 +139,7 @@ pub(crate) fn run(
     if let Some((capture, tether)) = keeper.capture.take().zip(keeper.tether.as_ref()) {
         let (outcome, how) = keeper.outcome(killed);
         outcome.leave();
-        capture.finish(&format!("{}: {how}", OutputLine::ENDED));
+        capture.finish(&format!("{}: {how}", sentences::PROCESS_ENDED));
         tether.clean_up();
     }
     keeper.end()
