@@ -233,13 +233,10 @@ impl Problem {
         self
     }
 
-    /// Gives it this code if its detail begins like this: what a value is refused for while it is decoded
-    /// is only a text.
+    /// Replaces the code.
     #[must_use]
-    pub fn recoded(mut self, beginning: &str, code: Code) -> Self {
-        if self.0.detail.starts_with(beginning) {
-            self.0.code = code;
-        }
+    pub fn with_code(mut self, code: Code) -> Self {
+        self.0.code = code;
         self
     }
 

@@ -295,6 +295,15 @@ struct HasCommand {
     _command: IgnoredAny,
 }
 
+/// Whether a spec's `constraints` is a string but no selector. That is `invalid_spec`, although it is found during decoding.
+fn has_invalid_constraints(body: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Spec {
+        constraints: String,
+    }
+    serde_json::from_slice::<Spec>(body).is_ok_and(|spec| spec.constraints.parse::<Constraints>().is_err())
+}
+
 /// A request for a change.
 struct Change {
     app: App,
@@ -320,9 +329,14 @@ impl Change {
     }
 
     async fn spec(&mut self) -> Result<(Arc<AgentSpec>, Bytes), Problem> {
-        let read = self.call.json::<AgentSpec>().await;
-        let (spec, body) =
-            read.map_err(|problem| problem.recoded(Constraints::REFUSED, Code::InvalidSpec))?;
+        let body = self.call.json_bytes().await?;
+        let spec = body::parse::<AgentSpec>(&body).map_err(|problem| {
+            if problem.is(Code::InvalidField) && has_invalid_constraints(&body) {
+                problem.with_code(Code::InvalidSpec)
+            } else {
+                problem
+            }
+        })?;
         if spec.command.is_empty() && spec.image.is_none() {
             body::parse::<HasCommand>(&body)?;
         }

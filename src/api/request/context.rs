@@ -218,9 +218,14 @@ impl RequestContext {
     /// # Errors
     /// As [`body::expect_json`], [`body::read`] and [`body::parse`].
     pub async fn json<T: DeserializeOwned>(&mut self) -> Result<(T, Bytes), Problem> {
-        body::expect_json(&self.parts.headers)?;
-        let bytes = self.bytes(self.limits.body).await?;
+        let bytes = self.json_bytes().await?;
         Ok((body::parse(&bytes)?, bytes))
+    }
+
+    /// The body of a JSON request, not parsed yet.
+    pub(crate) async fn json_bytes(&mut self) -> Result<Bytes, Problem> {
+        body::expect_json(&self.parts.headers)?;
+        self.bytes(self.limits.body).await
     }
 
     /// As [`Self::json`]; no body, or null, stands for the default.

@@ -15,10 +15,6 @@ const MAX_BYTES: usize = 8 * 1024;
 pub struct Constraints(Option<Arc<Selector>>);
 
 impl Constraints {
-    /// What is told first of a spec whose constraints are refused. They are refused while they are decoded,
-    /// where an error is only a text.
-    pub const REFUSED: &str = "`constraints` is not a valid label selector: ";
-
     /// The text as it was given.
     pub fn as_str(&self) -> &str {
         self.0.as_ref().map_or("", |selector| selector.as_str())
@@ -73,8 +69,9 @@ impl Serialize for Constraints {
 impl<'de> Deserialize<'de> for Constraints {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let text = SmolStr::deserialize(d)?;
-        text.parse()
-            .map_err(|error: LabelError| D::Error::custom(format!("{}{error}", Self::REFUSED)))
+        text.parse().map_err(|error: LabelError| {
+            D::Error::custom(format!("`constraints` is not a valid label selector: {error}"))
+        })
     }
 }
 
@@ -140,8 +137,8 @@ mod tests {
         let error = serde_json::from_str::<Constraints>(r#""a b""#)
             .unwrap_err()
             .to_string();
-        let expected = format!("{}`a b` is not a selector term", Constraints::REFUSED);
-        assert!(error.starts_with(&expected), "{error}");
+        let expected = "`constraints` is not a valid label selector: `a b` is not a selector term";
+        assert!(error.starts_with(expected), "{error}");
         let long = format!("{}a", " ".repeat(MAX_BYTES));
         assert!(long.parse::<Constraints>().is_err() && long[1..].parse::<Constraints>().is_ok());
     }
