@@ -102,8 +102,21 @@ pub fn byte_size(count: u64) -> String {
     }
 }
 
-/// Precedes the output of a process or health check in a reason. Runners of all releases write it.
-pub const LAST_WORDS: &str = "; its last words: ";
+/// The delimiter before a program's output in a reason. It is part of the stored format, so it must never change.
+const LAST_WORDS: &str = "; its last words: ";
+
+/// Appends the output of a process or health check to a reason, so that [`without_output`] hides it in any text that includes the
+/// reason. Output must enter a reason in no other way.
+pub fn quote_output(reason: &str, output: &str) -> String {
+    // Otherwise a part of the output could pass for a clause of the reason, and not be hidden.
+    let output = sanitize(output, usize::MAX).replace("; ", ", ");
+    format!("{reason}{LAST_WORDS}{output}")
+}
+
+/// Whether a reason quotes output, or did before it was hidden.
+pub fn quotes_output(reason: &str) -> bool {
+    reason.contains(LAST_WORDS)
+}
 
 /// Replaces the output that a reason quotes with `(hidden)`. Only those who may read an agent's logs may see it.
 ///
@@ -242,6 +255,17 @@ mod tests {
                 without_output(&format!("crashed{LAST_WORDS}top; secret; {advice}")),
                 format!("crashed{LAST_WORDS}(hidden); {advice}")
             );
+        }
+    }
+
+    #[test]
+    fn quoted_output_is_hidden_whatever_the_words_around_and_in_it() {
+        let output = "secret; starts again in secret;\t`quorate agent secret; its last words: secret";
+        for (before, after) in [("crashed", ""), ("it broke", "; retrying soon")] {
+            let reason = format!("replica 1: {}{after}", quote_output(before, output));
+            assert!(quotes_output(&reason) && reason.contains("secret"));
+            let hidden = format!("replica 1: {before}; its last words: (hidden)");
+            assert_eq!(without_output(&reason), hidden);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{
     blocking,
     model::{
         CheckKind, HealthCheck,
-        text::{LAST_WORDS, sanitize},
+        text::{quote_output, sanitize},
     },
     process::{
         handle::{Launch, Spawner, Wiring},
@@ -145,7 +145,7 @@ impl Checker<'_> {
         Err(io::Error::other(if status.starts_with(b"HTTP/") {
             format!("the response was `{answer}`")
         } else {
-            format!("the response is not HTTP{LAST_WORDS}{answer}")
+            quote_output("the response is not HTTP", &answer.to_string())
         }))
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     isolation::level::Workplace,
     model::{
         AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision,
-        text::LAST_WORDS,
+        text::quote_output,
     },
 };
 
@@ -308,7 +308,7 @@ fn plain(error: &io::Error) -> String {
 
 /// How a process ended, in words; `last` is what it said last.
 pub(crate) fn ending(status: ExitStatus, last: Option<&str>) -> String {
-    let mut words = match (status.code(), status.signal()) {
+    let words = match (status.code(), status.signal()) {
         (Some(code), _) => format!("exited with status {code}"),
         (None, Some(number)) => {
             let name =
@@ -322,12 +322,10 @@ pub(crate) fn ending(status: ExitStatus, last: Option<&str>) -> String {
         }
         (None, None) => format!("exited: {status}"),
     };
-    if let Some(last) = last.filter(|_| !status.success()) {
-        words.push_str(LAST_WORDS);
-        // Otherwise a part of the output could pass for a clause of the reason, and not be hidden.
-        words.push_str(&last.replace("; ", ", "));
+    match last.filter(|_| !status.success()) {
+        Some(last) => quote_output(&words, last),
+        None => words,
     }
-    words
 }
 
 #[cfg(test)]
