@@ -111,7 +111,12 @@ async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
     stage
         .ok("agent exec big -- echo x >>$QUORATE_STATE_DIR/huge")
         .await;
-    stage.reaches("big", AgentState::Running, "not saved").await;
+    let failing = stage.reaches("big", AgentState::Running, "not saved").await;
+    let why = failing.replicas[0].save_failure.as_deref();
+    assert!(
+        why.is_some_and(|why| why.starts_with("the files exceed")),
+        "{why:?}"
+    );
     stage.inside("a", "rm /data/agents/replicas/*/state/huge");
     stage
         .until("big", |agent| !agent.reason.contains("not saved"))

@@ -1,6 +1,7 @@
 //! A runner against managers that a test plays, frame by frame, over real TLS; and the shim.
 
 mod assessed;
+mod details;
 mod hangup;
 mod joining;
 mod manager;

@@ -192,6 +192,12 @@ impl Manager {
 
     /// Takes the next session in, with a fence that ends after `fence_after`.
     pub async fn session(&self, fence_after: Duration) -> (Peer, Hello) {
+        // It plays a manager of an earlier release.
+        self.session_in(11, fence_after).await
+    }
+
+    /// The same in a chosen version of the protocol.
+    pub async fn session_in(&self, version: u16, fence_after: Duration) -> (Peer, Hello) {
         let mut peer = self.accept().await;
         assert_eq!(
             peer.identity.as_ref().map(|i| i.name.clone()),
@@ -201,8 +207,7 @@ impl Manager {
             panic!("not a hello");
         };
         peer.send(FromManager::Welcome {
-            // It plays a manager of the last release, to which a runner must not upload output.
-            version: 11,
+            version,
             container: self.container,
             managers: vec![self.address.to_string()],
             fence_after_ms: fence_after.as_millis() as u64,

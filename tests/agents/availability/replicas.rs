@@ -20,9 +20,11 @@ async fn an_exposed_agent_runs_only_while_it_listens_and_is_not_restarted_for_th
         json!({"update": {"settle_seconds": 1, "deadline_seconds": 5}}),
     )
     .await;
-    site.stage
+    let starting = site
+        .stage
         .reaches("shop", AgentState::Starting, "not listening on `$PORT`")
         .await;
+    assert!(starting.replicas[0].not_listening, "{starting:?}");
     let is_reverted = |agent: &quorate_client::types::AgentView| {
         agent.rollout.as_ref().unwrap().state == RolloutState::Reverted
     };

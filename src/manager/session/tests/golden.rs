@@ -172,6 +172,16 @@ fn frames_of_runners_stay_as_they_were_written() {
         }]),
     ];
     let named = frames.into_iter().map(|frame| (of_runner(&frame), frame));
+    let mut detailed = report();
+    detailed.details = crate::model::StatusDetails {
+        save_failure: Some("a".into()),
+        last_save_failure: Some("b".into()),
+        last_exit: Some(3),
+        not_listening: true,
+        files_notes: vec!["c".into()],
+        ..Default::default()
+    };
+    let named = named.chain([("report-with-details", FromRunner::Report(detailed))]);
     stays("session/tests/golden/from_runner.txt", named);
 }
 

@@ -23,6 +23,29 @@ async fn a_hello_makes_the_container_ready_and_the_first_list_is_not_older() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_fields_of_a_report_enter_the_log_as_sentences_until_the_cluster_is_finalized() {
+    let bench = Bench::start().await;
+    let runner = bench.runner("box-1").await;
+    let mut peer = bench.session(&runner, 5).await;
+    let (agent, _) = bench.agent(1, runner.id).await;
+    for (number, why) in [(1, "disk full"), (2, "quota exceeded")] {
+        let mut report = bench.seen(agent, AgentState::Running);
+        report.number = number;
+        report.reason = "behind".into();
+        report.details.save_failure = Some(why.into());
+        peer.send(FromRunner::Report(report)).await;
+        let has_failure = |state: &State| state.save_failure(replica(agent)) == Some(why);
+        let state = bench.until("the failure is known", has_failure).await;
+        let placement = state.active(replica(agent)).unwrap();
+        assert_eq!(placement.details.from_text, number == 1);
+        assert_eq!(placement.reason == "behind", number == 2);
+        let finalize = crate::command::ClusterCommand::Finalize { version: 5 };
+        bench.propose(Command::Cluster(finalize)).await.result.unwrap();
+    }
+    bench.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn agents_are_told_of_reported_stopped_and_forgotten() {
     let bench = Bench::start().await;
     let runner = bench.runner("box-1").await;

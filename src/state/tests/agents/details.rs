@@ -164,3 +164,33 @@ fn only_the_exit_code_tells_a_restart_from_a_crash() {
         }
     }
 }
+
+#[test]
+fn a_placement_with_details_stays_as_it_was_written() {
+    let details = StatusDetails {
+        resumed_while_stopping: true,
+        ..failing()
+    };
+    let placement = crate::model::Placement {
+        id: PlacementId(3),
+        replica: replica(1),
+        container: ContainerId(2),
+        epoch: 12,
+        generation: 1,
+        role: crate::model::PlacementRole::Active,
+        state: AgentState::Stopping,
+        reason: "why".into(),
+        details,
+        restarts: 0,
+        reporter: 0,
+        reported: 0,
+        version: 13,
+        running_since: None,
+        leaving: true,
+        displaced: None,
+        prefetch: None,
+        activity: None,
+        unresponsive: false,
+    };
+    crate::model::golden::stays("tests/golden/placements.txt", [("with-details", placement)]);
+}
