@@ -87,7 +87,7 @@ pub struct Bundles {
     #[schema(pattern = "^[0-9a-f]{7,64}(-dirty)?$")]
     pub git_commit: Option<String>,
     /// Whether each replica runs in a writable copy of the code. What it writes there is lost when it is updated or moved,
-    /// unless `files` keeps it. Otherwise, and on runners before version 0.3, the code is read-only.
+    /// unless `files` keeps it. Otherwise the code is read-only.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writable: bool,
     /// Whether a release command has run for this code. Earlier code may not suit the data any more, so a failure during the
