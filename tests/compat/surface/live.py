@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlsplit
 
-from fixtures.processes import ANY_PORTS, Api, Process, archive, eventually, mock_engine, settings, upload
+from fixtures.generator.processes import ANY_PORTS, Api, Process, archive, eventually, mock_engine, settings, upload
 
 from . import openapi
 from .release import Entries, Release

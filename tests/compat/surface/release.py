@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from fixtures.processes import ENVIRONMENT
+from fixtures.generator.processes import ENVIRONMENT
 
 # Each entry's name, and its type.
 Entries = dict[str, str]
