@@ -89,9 +89,6 @@ class Process:
 class Cluster:
     """The processes and files of one cluster. `temporary_cluster` creates it and cleans up."""
 
-    # The binary that `start` was given.
-    first_binary: Path
-
     def __init__(self, directory: Path, first_port: int) -> None:
         self.directory = directory
         self.managers: dict[int, Process] = {}
@@ -108,17 +105,59 @@ class Cluster:
 
     def start(self, binary: Path, manager_settings: Sequence[str] = (), runner_settings: Sequence[str] = ()) -> None:
         """Starts everything with a binary from `add_binary`. The settings are arguments of `--set`."""
-        self.first_binary = binary
         self.cli(binary, "cluster", "init", "--out", self._bundle)
         self._tls.load_verify_locations(self._bundle / "ca.pem")
         for manager in MANAGERS:
-            config = self.directory / f"manager-{manager}.toml"
-            config.write_text(self._config(manager))
-            args: list[str | Path] = ["manager", "--config", config, *(f"--set={one}" for one in manager_settings)]
-            self.managers[manager] = Process(self.directory, f"manager-{manager}", args)
-            self.managers[manager].start(binary)
+            self._add_manager(manager, self._founding(manager), manager_settings).start(binary)
         self.wait_healthy()
         self.add_runners(RUNNERS, binary, runner_settings)
+
+    def restore(self, binary: Path, fixture: Path, manager_settings: Sequence[str]) -> None:
+        """Starts everything from the backup of a fixture, so that the cluster has the fixture's cluster version."""
+        facts = json.loads((fixture / "cluster.json").read_text())
+        self._bundle.mkdir()
+        (self._bundle / "admin.token").write_text(facts["admin_token"])
+        (self._bundle / "passphrase").write_text(facts["passphrase"])
+        first, *others = MANAGERS
+        restored = self._add_manager(first, [], manager_settings)
+        options: list[str | Path] = ["--config", self._config_file(first), "--data-dir", restored.data, "--yes", "--force"]
+        options += ["--passphrase-file", self._bundle / "passphrase"]
+        capture([binary, "cluster", "snapshot", "restore", fixture / "backup.age", *options], env=environment())
+        restored.start(binary)
+        # The fixture has no separate copy of the CA's certificate.
+        keyring_file = restored.data / "tls" / "keyring.json"
+        until("the restored manager has its certificates", keyring_file.exists)
+        keyring = json.loads(keyring_file.read_text())
+        (self._bundle / "ca.pem").write_text("".join(keyring["cas"]))
+        self._tls.load_verify_locations(self._bundle / "ca.pem")
+        self.get("configs?limit=1", first)
+        for role, file in (("manager", "manager.token"), ("runner", "join.token")):
+            body = json.dumps({"role": role, "uses": 10}).encode()
+            made = self.request(first, "POST", "cluster/join-tokens", body, {"Content-Type": "application/json"})
+            (self._bundle / file).write_text(made["token"])
+        joining = ["[bootstrap]", f'join = ["127.0.0.1:{self._ports[first] + 2}"]']
+        joining += [f"join_token_file = {json.dumps(str(self._bundle / 'manager.token'))}"]
+        for manager in others:
+            self._add_manager(manager, joining, manager_settings).start(binary)
+        self.wait_healthy()
+        voters = [True] * len(MANAGERS)
+        until("all managers vote", lambda: [one["voter"] for one in self.get("cluster/status")["managers"]] == voters)
+        # Their timers and messages depend on the age of the fixture.
+        for agent in self.items("agents"):
+            self.request(first, "DELETE", f"agents/{agent['name']}")
+        until("the fixture's agents are removed", lambda: not self.items("agents"))
+        self.add_runners(RUNNERS, binary)
+
+    def _config_file(self, manager: int) -> Path:
+        return self.directory / f"manager-{manager}.toml"
+
+    def _add_manager(self, manager: int, bootstrap: list[str], settings: Sequence[str]) -> Process:
+        port = self._ports[manager]
+        lines = [f'{key}.listen = "127.0.0.1:{port + offset}"' for offset, key in enumerate(("api", "peers", "sessions"))]
+        self._config_file(manager).write_text("\n".join(lines + bootstrap) + "\n")
+        args: list[str | Path] = ["manager", "--config", self._config_file(manager), *(f"--set={one}" for one in settings)]
+        self.managers[manager] = Process(self.directory, f"manager-{manager}", args)
+        return self.managers[manager]
 
     def add_runners(self, names: Sequence[str], binary: Path, settings: Sequence[str] = ()) -> None:
         sessions = ",".join(f"127.0.0.1:{port + 2}" for port in self._ports.values())
@@ -127,17 +166,15 @@ class Cluster:
             args += [f"--set={one}" for one in (f"labels.runner={name}", *settings)]
             self.runners[name] = Process(self.directory, name, args)
             self.runners[name].start(binary)
-        ready = ["ready"] * len(self.runners)
-        until("the runners are ready", lambda: [one["state"] for one in self.items("containers")] == ready)
+        until("the runners are ready", lambda: all(self.get(f"containers/{name}")["state"] == "ready" for name in names))
 
-    def _config(self, manager: int) -> str:
-        port = self._ports[manager]
-        lines = [f'{key}.listen = "127.0.0.1:{port + offset}"' for offset, key in enumerate(("api", "peers", "sessions"))]
-        lines += ["[bootstrap]", f"dir = {json.dumps(str(self._bundle))}", f"id = {manager}"]
+    def _founding(self, manager: int) -> list[str]:
+        """Returns the lines of a manager's configuration that create a new cluster."""
+        lines = ["[bootstrap]", f"dir = {json.dumps(str(self._bundle))}", f"id = {manager}"]
         for peer, port in self._ports.items():
             lines += ["[[bootstrap.peers]]", f"id = {peer}"]
             lines += [f'{key} = "127.0.0.1:{port + offset}"' for offset, key in enumerate(("api", "peer", "session"))]
-        return "\n".join(lines) + "\n"
+        return lines
 
     def processes(self) -> list[Process]:
         """Returns the runners first, which is the order in which to stop them."""
@@ -194,7 +231,7 @@ class Cluster:
         return items
 
     def version(self) -> int:
-        """Returns the cluster version, which only finalizing raises."""
+        """Returns the cluster version."""
         return int(self.get("cluster/status")["version"])
 
     def require_alive(self) -> None:

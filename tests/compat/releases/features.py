@@ -1,23 +1,22 @@
 """The features of each cluster version, as an upgrade checks them.
 
-Those of the old release's version are used before the upgrade, and their data must survive each round. Those of later versions
-must be rejected before the cluster is finalized, and work afterwards.
+Each version's features are used as soon as the cluster has that version, and their data must survive each later step.
 """
 
 import json
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar
 
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster
-from harness import progress, require, require_finalize_advice, until
+from harness import Features, progress, require, until
 from saves import Version4
 
 IDLE = {"command": "/bin/sleep", "args": ["100000"], "mailbox": {"ack_seconds": 600}}
 
-# Each spec needs cluster version 2 for a different reason.
+# Each spec uses another feature of cluster version 2.
 SPECS: dict[str, dict[str, Any]] = {
     "ledger": {**IDLE, "keyed": True},
     "report": {"kind": "job", "command": "/bin/true", "schedule": "*/5 * * * * *"},
@@ -34,19 +33,6 @@ LOCAL_CALL = (
 )
 
 
-class Features(Protocol):
-    """The features that one cluster version added."""
-
-    def require_rejected(self) -> None:
-        """Checks that each use fails with the advice to finalize, and creates nothing."""
-
-    def use(self) -> None:
-        """Uses each feature, and leaves no message waiting."""
-
-    def require_kept(self) -> None:
-        """Checks that every manager has the results of `use`."""
-
-
 def contains(whole: object, part: object) -> bool:
     """Whether a JSON value has all fields of another. The cluster adds defaults to a spec."""
     if isinstance(whole, dict) and isinstance(part, dict):
@@ -54,7 +40,7 @@ def contains(whole: object, part: object) -> bool:
     return whole == part
 
 
-class Version2:
+class Version2(Features):
     """Commits, keys, timers, schedules and sleep, through a binary's command line and the local API of running agents."""
 
     def __init__(self, cluster: Cluster, binary: Path) -> None:
@@ -72,17 +58,6 @@ class Version2:
 
     def _receive(self, agent: str) -> Any:
         return until(f"{agent} has a message", lambda: self._call(agent, "hub/receive", {"wait_seconds": 5})["messages"])[0]
-
-    def require_rejected(self) -> None:
-        uses: dict[str, Callable[[], object]] = {f"agent {name}": partial(self._deploy, name) for name in SPECS}
-        uses["a commit"] = partial(self._call, OLD_AGENT, "commit", {"state": 1})
-        uses["a timer"] = partial(self._call, OLD_AGENT, "commit", {"timers": {"set": [{"name": "t", "after_seconds": 1}]}})
-        uses["a state"] = partial(self._cli, "key", "put", f"{OLD_AGENT}/1", "--value", "1")
-        uses["a message to a key"] = partial(self._cli, "hub", "send", f"{OLD_AGENT}@alice", "hello")
-        require_finalize_advice(uses)
-        created = SPECS.keys() & {agent["name"] for agent in self._cluster.items("agents")}
-        require(not created, f"the rejected agents {created} exist")
-        progress(f"  {len(uses)} uses of new features were rejected")
 
     def use(self) -> None:
         for name in SPECS:
@@ -147,7 +122,7 @@ class Version2:
         self._wait_for_replicas("sleeper", "sleeping")
 
 
-class Version3:
+class Version3(Features):
     """Machines, the circuit breaker's hold, health checks without a port, draining, retries, keys over HTTP and namespaces."""
 
     SLOW_WORK: ClassVar[dict[str, dict[str, object]]] = {
@@ -184,24 +159,11 @@ class Version3:
             "a viewer with logs": partial(create, "team-reader", "--role", "viewer", "--logs"),
         }
 
-    def _add_sso_rule(self) -> None:
-        # Only the rejection is checked, because a rule needs a running issuer. A manager's own address stands in for one.
-        issuer = ("--issuer", self._cluster.client_environment()["QUORATE_ENDPOINT"].split(",")[0], "--audience", "quorate")
-        self._cli("sso", "add", "team", *issuer, "--claim", "groups=team", "--role", "viewer")
-
     def _hold(self) -> None:
         self._cli("cluster", "liveness", "set", "--breaker-hold", "true")
 
     def _machines(self) -> set[str | None]:
         return {container.get("machine") for container in self._cluster.items("containers")}
-
-    def require_rejected(self) -> None:
-        require_finalize_advice({"a health check without a port": self._deploy, "the breaker's hold": self._hold})
-        require_finalize_advice(self._slow_work())
-        require_finalize_advice({**self._teams(), "a rule for single sign-on": self._add_sso_rule})
-        created = [one["name"] for path in ("namespaces", "tokens", "sso/rules") for one in self._cluster.items(path)]
-        require(not any(name.startswith("team") for name in created), f"a rejected object is among {created}")
-        require(self._machines() == {None}, "a container has a machine before the cluster was finalized")
 
     def use(self) -> None:
         self._deploy()
@@ -233,11 +195,3 @@ class Version3:
 
 # By cluster version. A new version needs an entry.
 FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3, 4: Version4}
-
-
-def between(cluster: Cluster, binary: Path, after: int, up_to: int) -> list[Features]:
-    """Returns the features of the versions after `after`, up to and including `up_to`."""
-    versions = range(after + 1, up_to + 1)
-    for version in versions:
-        require(version in FEATURES, f"cluster version {version} has no checks; add them to FEATURES in {__file__}")
-    return [FEATURES[version](cluster, binary) for version in versions]

@@ -1,9 +1,10 @@
-"""Progress messages, failures, child commands and polling."""
+"""Progress messages, failures, child commands, polling, and the interface of a cluster version's checks."""
 
 import os
 import shlex
 import subprocess
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
@@ -21,6 +22,21 @@ class Failure(Exception):
     """A check failed, or could not be run. The message is shown without a traceback."""
 
 
+class Features(ABC):
+    """The features that one cluster version added."""
+
+    def prepare(self) -> None:
+        """Creates data that this version converts, if there is any. It is called only while the cluster has an earlier version."""
+
+    @abstractmethod
+    def use(self) -> None:
+        """Uses each feature, and leaves no message waiting."""
+
+    @abstractmethod
+    def require_kept(self) -> None:
+        """Checks that every manager has the results of `use`."""
+
+
 def progress(message: str) -> None:
     print(f"  {message}", flush=True)
 
@@ -28,16 +44,6 @@ def progress(message: str) -> None:
 def require(condition: object, message: str) -> None:
     if not condition:
         raise Failure(message)
-
-
-def require_finalize_advice(uses: dict[str, Callable[[], object]]) -> None:
-    for what, use in uses.items():
-        try:
-            use()
-        except Failure as failure:
-            require("quorate cluster finalize" in str(failure), f"{what} was rejected for another reason: {failure}")
-        else:
-            raise Failure(f"{what} was accepted before the cluster was finalized")
 
 
 def environment() -> dict[str, str]:

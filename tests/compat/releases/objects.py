@@ -1,6 +1,5 @@
-"""Fills a cluster with objects and states that older releases do not know."""
+"""Fills a cluster with objects of many kinds, and agents in many states."""
 
-from collections.abc import Iterable
 from pathlib import Path
 
 from cluster import Cluster
@@ -8,20 +7,16 @@ from harness import HERE, until
 
 SPECS = HERE / "specs"
 
-# The states in which `populate` leaves the agents of `specs/ccbb41c.yaml`.
+# The states in which `populate` leaves the agents of `specs/version1.yaml`.
 STATES = {"featured": "running", "paused": "paused", "finished": "stopped", "failed": "failed"}
 
-# The states in which it leaves the replicas of `specs/2d45dbd3.yaml`, and of the agent that has a bundle.
+# The states in which it leaves the replicas of the other specs, and of the agent that has a bundle.
 REPLICAS = {
     "cart": ["running"],
     "site": ["running"],
     "dozing": ["sleeping"],
     "scaling": ["running", "sleeping"],
     "bundled": ["running"],
-}
-
-# The same for `specs/e5fdf7b7.yaml`.
-REPLICAS_OF_VERSION_3 = {
     "assistant": ["running"],
     "sticky": ["running"],
     "slack-events": ["running"],
@@ -30,8 +25,8 @@ REPLICAS_OF_VERSION_3 = {
 }
 
 
-def apply(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
-    for spec in sorted(specs):
+def apply(cluster: Cluster, binary: Path) -> None:
+    for spec in sorted(SPECS.glob("*.yaml")):
         cluster.cli(binary, "apply", "-f", spec)
 
 
@@ -47,25 +42,21 @@ def wait_for_replicas(cluster: Cluster, name: str, *states: str) -> None:
     until(f"the replicas of agent {name} are {states}", lambda: current() == sorted(states))
 
 
-def populate_version_2(cluster: Cluster, binary: Path) -> None:
-    """Deploys the directory `project` as a bundle, and adds a key and a caller token."""
+def deploy_project(cluster: Cluster, binary: Path) -> None:
+    """Deploys the directory `project` as a bundle."""
     project = cluster.directory / "project"
     project.mkdir()
     (project / "greeting").write_text("hello")
     (project / "run.sh").write_text("exec sleep 100000\n")
     cluster.cli(binary, "deploy", project, "--name", "bundled", "--", "/bin/sh", "run.sh")
-    cluster.cli(binary, "key", "put", "cart@alice", "--value", '{"items": 1}')
-    cluster.cli(binary, "token", "create", "for-callers", "--agent", "site")
-    for name, states in REPLICAS.items():
-        wait_for_replicas(cluster, name, *states)
 
 
-def populate(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
-    """Deploys the specs, and adds a secret, a checkpoint, a paused agent, an inbox and a waiting message."""
+def populate(cluster: Cluster, binary: Path) -> None:
+    """Deploys the specs, and adds a secret, a checkpoint, a paused agent, an inbox, a waiting message, a key and tokens."""
     content = cluster.directory / "content"
     content.write_text("content")
     cluster.cli(binary, "secret", "put", "api-key", content)
-    apply(cluster, binary, specs)
+    apply(cluster, binary)
     cluster.cli(binary, "agent", "pause", "paused")
     for name, state in STATES.items():
         wait_for_state(cluster, name, state)
@@ -74,8 +65,8 @@ def populate(cluster: Cluster, binary: Path, specs: Iterable[Path]) -> None:
     cluster.cli(binary, "hub", "inbox", "put", "audit", "--subscribe", "shop.>")
     cluster.cli(binary, "hub", "send", "topic:shop.sold", "one")
     cluster.cli(binary, "token", "create", "for-agents", "--role", "agent")
-    if cluster.version() >= 2:
-        populate_version_2(cluster, binary)
-    if cluster.version() >= 3:
-        for name, states in REPLICAS_OF_VERSION_3.items():
-            wait_for_replicas(cluster, name, *states)
+    cluster.cli(binary, "token", "create", "for-callers", "--agent", "site")
+    cluster.cli(binary, "key", "put", "cart@alice", "--value", '{"items": 1}')
+    deploy_project(cluster, binary)
+    for name, states in REPLICAS.items():
+        wait_for_replicas(cluster, name, *states)

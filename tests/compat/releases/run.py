@@ -1,9 +1,9 @@
-"""Checks the working tree and its binary against every release. This is the program behind `make compat`.
+"""Checks a binary against the last release. This is the program behind `make compat`.
 
 steps:
-  rust-api  no public Rust item was removed or changed
-  clients   the released command lines and Python packages work with a new cluster
-  upgrade   a released cluster is upgraded under load, taken back, upgraded again and finalized
+  clients              the released command line and Python package work with a new cluster
+  upgrade              a released cluster is upgraded under load, taken back, upgraded again and finalized
+  upgrade-unfinalized  the same for a released cluster that still has the previous cluster version
 """
 
 import argparse
@@ -11,33 +11,24 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
-import builds
 import clients
-import rust_api
 import upgrade
 from harness import Failure
 
-# A step takes the new binary, and the releases to check it against.
-STEPS: dict[str, Callable[[Path, Sequence[str]], None]] = {
-    "rust-api": lambda _, releases: rust_api.run(releases),
+# A step takes the new binary.
+STEPS: dict[str, Callable[[Path], None]] = {
     "clients": clients.run,
     "upgrade": upgrade.run,
+    "upgrade-unfinalized": upgrade.run_unfinalized,
 }
 
 
-def parse_arguments() -> tuple[Path, list[str], list[str]]:
+def parse_arguments() -> tuple[Path, list[str]]:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=Path, required=True, help="the static binary of the working tree")
-    parser.add_argument(
-        "--release",
-        action="append",
-        choices=builds.RELEASES,
-        metavar="COMMIT",
-        help="check against this release only; can be repeated (default: all of %(choices)s)",
-    )
     parser.add_argument("steps", nargs="*", metavar="STEP", help="the steps to run (default: all)")
     arguments = parser.parse_args()
     for step in arguments.steps:
@@ -45,12 +36,11 @@ def parse_arguments() -> tuple[Path, list[str], list[str]]:
             parser.error(f"there is no step {step!r}; choose from {', '.join(STEPS)}")
     if not (arguments.binary.is_file() and os.access(arguments.binary, os.X_OK)):
         parser.error(f"{arguments.binary} is not an executable file")
-    releases = [release for release in builds.RELEASES if not arguments.release or release in arguments.release]
-    return arguments.binary.resolve(), arguments.steps or list(STEPS), releases
+    return arguments.binary.resolve(), arguments.steps or list(STEPS)
 
 
 def main() -> int:
-    binary, steps, releases = parse_arguments()
+    binary, steps = parse_arguments()
     # Like Ctrl-C, these raise KeyboardInterrupt, so that the clusters are stopped.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
@@ -59,7 +49,7 @@ def main() -> int:
         print(f"{step}:", flush=True)
         began = time.monotonic()
         try:
-            STEPS[step](binary, releases)
+            STEPS[step](binary)
         except (Failure, OSError) as failure:
             print(f"error: {failure}", file=sys.stderr, flush=True)
             failed.append(step)

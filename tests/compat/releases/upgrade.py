@@ -1,4 +1,4 @@
-"""Upgrades a cluster of a release under load, goes back, goes forward again, and finalizes.
+"""Upgrades a cluster of the last release under load, goes back, goes forward again, and finalizes.
 
 Each manager opens the log and the snapshot that the other version wrote. The first one of a round also stays down until the
 others have purged the entries that it lacks, so that it needs a snapshot from a leader of the other version.
@@ -6,21 +6,24 @@ others have purged the entries that it lacks, so that it needs a snapshot from a
 
 import json
 import signal
-from collections.abc import Sequence
 from pathlib import Path
 
 import builds
 import features
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster, temporary_cluster
-from harness import progress, require, until
+from harness import HERE, Features, progress, require, until
 from load import Load
 
-# The releases whose managers can share a cluster with newer ones. Data of 0d13ebb is migrated offline instead.
-UPGRADABLE = builds.RELEASES[1:]
+# The cluster version of the release. New managers raise an earlier one to it by themselves.
+RELEASED_VERSION = 4
+# The cluster version of the new binary.
+NEW_VERSION = max(features.FEATURES)
+# Its backup has the version before the released one.
+UNFINALIZED = HERE.parent / "fixtures" / "e5fdf7b7"
 
 SNAPSHOT_EVERY = 100
-# Managers purge their logs only in batches of this many entries: `purge_batch_size` in `src/consensus/consensus/start.rs`.
+# Managers purge their logs only in batches of this many entries: `purge_batch_size` in `src/consensus/start.rs`.
 PURGE_BATCH = 1024
 MANAGER_SETTINGS = [f"raft.snapshot_every={SNAPSHOT_EVERY}", "raft.keep_logs=1", "logs.level=info,openraft=info"]
 
@@ -38,10 +41,20 @@ class Upgrade:
         self._starts = cluster.directory / "starts"
         self._deploy_witnesses()
         self._agents = [agent["name"] for agent in cluster.items("agents")]
-        self._features = features.between(cluster, old, 1, cluster.version())
-        for released in self._features:
-            released.use()
+        self._unused = {version: create(cluster, old) for version, create in features.FEATURES.items()}
+        self._used: list[Features] = []
+        self._use_features()
         self._before = self._observe()
+
+    def _use_features(self) -> None:
+        """Uses the features that the cluster's version has newly enabled, and prepares those of the next version."""
+        current = self.cluster.version()
+        for version in sorted(self._unused):
+            if version <= current:
+                self._used.append(self._unused.pop(version))
+                self._used[-1].use()
+        if current + 1 in self._unused:
+            self._unused[current + 1].prepare()
 
     def _deploy_witnesses(self) -> None:
         """Deploys an agent on each runner that records every start of its process, independently of the managers."""
@@ -65,10 +78,9 @@ class Upgrade:
             seen[f"the processes of agent on-{runner}"] = {pid: Path("/proc", pid).exists() for pid in pids}
         seen["the checkpoint of agent paused"] = self.cluster.cli(self._old, "agent", "checkpoint", "get", "paused")
         seen["the secrets"] = [(one["name"], one["version"]) for one in self.cluster.items("secrets")]
-        if "bundled" in self._agents:
-            seen["the key cart@alice"] = self.cluster.get("agents/cart/state?key=alice")
-            tokens = self.cluster.items("tokens")
-            seen["the caller token"] = [(one["id"], one["scope"]) for one in tokens if one["name"] == "for-callers"]
+        seen["the key cart@alice"] = self.cluster.get("agents/cart/state?key=alice")
+        tokens = self.cluster.items("tokens")
+        seen["the caller token"] = [(one["id"], one["scope"]) for one in tokens if one["name"] == "for-callers"]
         seen["the waiting messages"] = {
             one["address"]: one["waiting"] for one in self.cluster.items("hub/mailboxes") if one["waiting"]
         }
@@ -77,16 +89,18 @@ class Upgrade:
     def verify(self) -> None:
         self.cluster.require_alive()
         self.load.verify()
-        for used in self._features:
+        for used in self._used:
             used.require_kept()
         for what, now in self._observe().items():
             require(now == self._before[what], f"{what} changed from {self._before[what]} to {now}")
 
     def _make_leader(self, manager: int) -> None:
         def leads() -> bool:
-            if self.cluster.request(manager, "GET", "cluster/status")["leader"] == manager:
+            # The managers that join a restored cluster get new ids.
+            status = self.cluster.request(manager, "GET", "cluster/status")
+            if status["leader"] == status["answered_by"]:
                 return True
-            self.cluster.cli(self._old, "cluster", "transfer", "--to", str(manager))
+            self.cluster.cli(self._old, "cluster", "transfer", "--to", str(status["answered_by"]))
             return False
 
         until(f"manager {manager} leads", leads)
@@ -129,61 +143,75 @@ class Upgrade:
         self.cluster.cli(self._old, "agent", "run", "--rm", "--constraints", f"runner={runner}", "--", "/bin/true")
         progress(f"  {runner} runs {binary.name}, and has started a job")
 
-    def roll(self, binary: Path) -> None:
-        """Replaces one runner before the managers and one after them, so that each version's runner meets the other's managers."""
-        first, last = RUNNERS
-        self.replace_runner(first, binary)
+    def replace_managers(self, binary: Path) -> None:
         for manager in MANAGERS:
             self.replace_manager(manager, binary)
             self.load.wait_for_more(20)
             self.verify()
-        self.replace_runner(last, binary)
-        self.verify()
+
+    def await_released_version(self) -> None:
+        """Nobody runs `cluster finalize` for this version, and the managers must not go beyond it."""
+        until(f"the cluster has version {RELEASED_VERSION}", lambda: self.cluster.version() == RELEASED_VERSION)
+        if RELEASED_VERSION in self._unused:
+            progress(f"  the managers have raised the cluster version to {RELEASED_VERSION}")
+            self._use_features()
 
     def _spoken_version(self) -> int | None:
         spoken = {manager["version"] for manager in self.cluster.get("cluster/status")["managers"]}
         return spoken.pop() if len(spoken) == 1 else None
 
     def finalize(self, new: Path) -> None:
-        """Finalizes, uses the features that this enables, if any, and restarts each manager on the result."""
-        before, newest = self.cluster.version(), until("the managers speak one version", self._spoken_version)
-        added = features.between(self.cluster, new, before, newest)
-        for one in added:
-            one.require_rejected()
+        """Finalizes, and uses the features that this enables."""
+        spoken = until("the managers speak one version", self._spoken_version)
+        require(spoken == NEW_VERSION, f"the managers speak version {spoken}, but features.FEATURES ends at {NEW_VERSION}")
+        require(self.cluster.version() == RELEASED_VERSION, "the cluster version has changed before `cluster finalize`")
         answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
-        require(answer["version"] == newest, f"the cluster has version {answer['version']}, but its managers speak {newest}")
+        require(answer["version"] == spoken, f"the cluster has version {answer['version']}, but its managers speak {spoken}")
         progress(f"  the cluster version was {answer['before']}, and is {answer['version']}")
-        objects.apply(self.cluster, new, objects.SPECS.glob("*.yaml"))
-        for one in added:
-            one.use()
-        self._features += added
-        for manager in MANAGERS:
-            self.replace_manager(manager, new)
+        objects.apply(self.cluster, new)
+        self._use_features()
 
 
-def upgrade_from(release: str, new: Path) -> None:
-    old = builds.binary(release)
+def upgrade(cluster: Cluster, old: Path, new: Path) -> None:
+    """The managers are first upgraded while all runners are old. The last runner stays old until after `finalize`."""
+    objects.populate(cluster, old)
+    steps = Upgrade(cluster, old)
+    first, last = RUNNERS
+    with steps.load.running():
+        steps.load.wait_for_more(2 * SNAPSHOT_EVERY)
+        progress("upgrading")
+        steps.replace_managers(new)
+        steps.await_released_version()
+        steps.replace_runner(first, new)
+        steps.verify()
+        progress("going back")
+        steps.replace_managers(old)
+        steps.replace_runner(first, old)
+        progress("upgrading again")
+        steps.replace_runner(first, new)
+        steps.replace_managers(new)
+        progress("finalizing")
+        steps.finalize(new)
+        steps.replace_managers(new)
+        steps.replace_runner(last, new)
+    steps.verify()
+    progress(f"all {len(steps.load.acknowledged)} acknowledged writes are on every manager, and no agent was restarted")
+
+
+def run(new: Path) -> None:
+    old = builds.binary()
     with temporary_cluster() as cluster:
-        progress(f"starting a cluster of {release}")
-        old, new = cluster.add_binary(release, old), cluster.add_binary("new", new)
+        progress(f"starting a cluster of {builds.RELEASE}")
+        old = cluster.add_binary(builds.RELEASE, old)
         cluster.start(old, MANAGER_SETTINGS)
-        specs = [spec for spec in objects.SPECS.glob("*.yaml") if spec.stem in builds.releases_up_to(release)]
-        objects.populate(cluster, old, specs)
-        upgrade = Upgrade(cluster, old)
-        with upgrade.load.running():
-            upgrade.load.wait_for_more(2 * SNAPSHOT_EVERY)
-            for title, binary in (("upgrading", new), ("going back", old), ("upgrading again", new)):
-                progress(title)
-                upgrade.roll(binary)
-            progress("finalizing")
-            upgrade.finalize(new)
-        upgrade.verify()
-        progress(f"all {len(upgrade.load.acknowledged)} acknowledged writes are on every manager, and no agent was restarted")
+        upgrade(cluster, old, cluster.add_binary("new", new))
 
 
-def run(new: Path, releases: Sequence[str]) -> None:
-    for release in releases:
-        if release in UPGRADABLE:
-            upgrade_from(release, new)
-        else:
-            progress(f"{release} has no rolling upgrade")
+def run_unfinalized(new: Path) -> None:
+    old = builds.binary()
+    with temporary_cluster() as cluster:
+        progress(f"restoring a cluster of {UNFINALIZED.name} with {builds.RELEASE}")
+        old = cluster.add_binary(builds.RELEASE, old)
+        cluster.restore(old, UNFINALIZED, MANAGER_SETTINGS)
+        require(cluster.version() == RELEASED_VERSION - 1, f"the restored cluster has version {cluster.version()}")
+        upgrade(cluster, old, cluster.add_binary("new", new))

@@ -1,4 +1,4 @@
-# Agents that use what 2d45dbd3 added to ccbb41c. They need cluster version 2.
+# Agents that use the features of cluster version 2.
 # A spec file cannot upload a bundle, so `objects.py` deploys the agent that has one.
 agents:
   - name: cart

@@ -1,5 +1,4 @@
-# Agents that use what ccbb41c added to 0d13ebb. Each release has a file here that is named after its commit.
-# Features that are not released yet go into `next.yaml`. Every file is applied with `quorate apply`.
+# Agents that use the features of cluster version 1. Every file here is applied with `quorate apply`, by the released binary too.
 configs:
   - { name: settings, value: "workers = 4" }
 agents:

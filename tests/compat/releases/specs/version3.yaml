@@ -1,4 +1,4 @@
-# Agents that use what e5fdf7b7 added to 2d45dbd3. They need cluster version 3.
+# Agents that use the features of cluster version 3.
 # `container` and `image_upload` need an engine, so only the fixtures have them.
 agents:
   - name: assistant
