@@ -12,6 +12,7 @@ from typing import Any, ClassVar
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster
 from harness import Features, progress, require, until
+from reasons import Version5
 from saves import Version4
 
 IDLE = {"command": "/bin/sleep", "args": ["100000"], "mailbox": {"ack_seconds": 600}}
@@ -194,4 +195,4 @@ class Version3(Features):
 
 
 # By cluster version. A new version needs an entry.
-FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3, 4: Version4}
+FEATURES: dict[int, Callable[[Cluster, Path], Features]] = {2: Version2, 3: Version3, 4: Version4, 5: Version5}
