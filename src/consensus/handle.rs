@@ -23,17 +23,14 @@ use super::{
     storage::{replay_cost::ReplayCost, tables::TableWatches},
 };
 use crate::{
-    command::{Command, IdempotencyKey, Principal, Proposal, Reply},
-    model::{ManagerId, Member, PeerInfo, Revision, Tables, Timestamp, Versions},
+    command::{Proposal, Reply},
+    model::{ManagerId, Member, PeerInfo, Revision, Tables, Timestamp},
     peers::MAX_FRAME_BYTES,
     state::State,
 };
 
 /// How long a write or a linearizable read waits for a leader and a quorum before it says so.
 pub const DEADLINE: Duration = Duration::from_secs(2);
-
-/// How long an answer may take to come from the leader and through the queue beyond that.
-const ANSWER_MARGIN: Duration = Duration::from_millis(250);
 
 /// Bytes of proposals that one manager holds at most.
 pub(super) const PROPOSAL_BYTES: usize = 64 << 20;
@@ -50,9 +47,6 @@ pub use crate::errors::consensus::MAX_PROPOSAL_BYTES;
 /// Room in a frame of entries for what is not a proposal, for each.
 const ENTRY_HEAD: usize = 1 << 10;
 const _: () = assert!(ENTRIES_TOGETHER as usize * (MAX_PROPOSAL_BYTES + ENTRY_HEAD) < MAX_FRAME_BYTES);
-
-/// What a proposal takes in memory besides its own bytes, about.
-const PENDING_BYTES: usize = 256;
 
 /// Reads that wait for a round at most.
 pub(super) const READ_QUEUE: usize = 16 * 1024;
@@ -107,7 +101,7 @@ pub struct ManagerStatus {
     pub healthy: bool,
     /// The log index it is known to hold; its own applied revision for this manager.
     pub applied: Option<Revision>,
-    /// The last version that it speaks, as it said itself; see [`Versions::of_managers`].
+    /// The last version that it speaks, as it said itself; see [`Versions::of_managers`](crate::model::Versions::of_managers).
     pub version: Option<u16>,
     /// How many milliseconds its wall clock is ahead of most managers'; negative where it is behind.
     pub clock_ahead: Option<i64>,
@@ -224,94 +218,6 @@ impl Consensus {
     /// This manager's id.
     pub fn id(&self) -> ManagerId {
         self.shared.id
-    }
-
-    /// Proposes a command and waits for its answer.
-    ///
-    /// The proposal does not depend on the caller: one that goes away cancels nothing.
-    ///
-    /// # Errors
-    /// [`ProposeError`]: without an effect, or with an unknown one.
-    pub async fn propose(
-        &self,
-        by: Principal,
-        key: Option<IdempotencyKey>,
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        self.check_finalized(command.since()).await?;
-        self.submit(by, key, command).await
-    }
-
-    /// Like [`Self::propose`], at any cluster version.
-    pub(crate) async fn submit(
-        &self,
-        by: Principal,
-        key: Option<IdempotencyKey>,
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let (answer, wait) = oneshot::channel();
-        let proposal = Proposal {
-            at: Timestamp::default(), // stamped by the leader
-            by,
-            key,
-            command,
-        };
-        let bytes = proposal.bytes();
-        if bytes > MAX_PROPOSAL_BYTES {
-            return Err(ProposeError::TooLarge { bytes });
-        }
-        // Far below u32::MAX.
-        let size = (bytes + PENDING_BYTES) as u32;
-        let place = |places: &Arc<Semaphore>| {
-            let places = places.clone().try_acquire_many_owned(size);
-            places.map_err(|_| ProposeError::Overloaded)
-        };
-        let clients = proposal.by.is_client().then(|| place(&self.shared.client_places));
-        let place = (place(&self.shared.places)?, clients.transpose()?);
-        let began = Instant::now();
-        let deadline = began + DEADLINE;
-        let pending = Pending {
-            proposal,
-            bytes,
-            deadline,
-            uncertain: false,
-            behind: false,
-            answer,
-            _place: place,
-        };
-        self.shared
-            .proposals
-            .send(pending)
-            .map_err(|_| ProposeError::Stopping)?;
-        // The proposer answers each pending proposal; it only drops one when the process ends. Those that travel together
-        // are answered together, which may be after the deadline of the first.
-        let _waiting = self.shared.metrics.waiting_proposals.enter();
-        let answer = timeout_at(deadline + ANSWER_MARGIN, wait).await;
-        self.shared.metrics.proposals.increment(1);
-        self.shared.metrics.proposal_seconds.record(began.elapsed());
-        match answer {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(ProposeError::Unknown("this manager stopped".into())),
-            Err(_) => Err(ProposeError::Unknown(format!("timed out after {DEADLINE:?}"))),
-        }
-    }
-
-    /// Checks that the cluster version is at least `since`. A cluster below the floor is finalized first.
-    async fn check_finalized(&self, since: u16) -> Result<(), ProposeError> {
-        if since <= self.objects().cluster_version() {
-            return Ok(());
-        }
-        Box::pin(self.raise_to_floor()).await?;
-        if since <= Versions::FLOOR {
-            return Ok(());
-        }
-        // This manager may be a moment behind.
-        let state = Box::pin(self.read()).await;
-        let state = state.map_err(|error| ProposeError::NotTaken(error.to_string()))?;
-        match state.cluster_version() {
-            version if since <= version => Ok(()),
-            version => Err(ProposeError::NotFinalized { since, version }),
-        }
     }
 
     /// The state as of now or later: everything acknowledged anywhere before this call is in it.

@@ -60,7 +60,9 @@ impl Consensus {
                 version, "finalizing the cluster at the lowest version that this manager supports"
             );
             let finalize = Command::Cluster(ClusterCommand::Finalize { version });
-            let reply = self.submit(Principal::Manager, None, finalize).await;
+            let admitted = self.admit(Principal::Manager, None, finalize);
+            let (pending, wait) = admitted.map_err(|error| error.to_string())?;
+            let reply = self.submit(pending, wait).await;
             reply.map(drop).map_err(|error| error.to_string())
         };
         timeout(DEADLINE, raise)

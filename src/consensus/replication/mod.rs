@@ -13,4 +13,5 @@ pub(super) mod rpc;
 pub(super) mod runtime;
 pub(super) mod shared_read;
 pub(super) mod snapshot_lane;
+mod submit;
 pub(super) mod terms;

@@ -439,6 +439,8 @@ async fn leadership_is_handed_over() {
 #[tokio::test(start_paused = true)]
 async fn a_write_is_answered_by_its_own_deadline() {
     let (shared, queues) = handle::Shared::new(1);
+    shared.lock().raise_to_floor();
+    shared.finish_replay();
     let consensus = Consensus {
         shared: Arc::new(shared),
     };

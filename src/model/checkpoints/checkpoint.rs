@@ -246,7 +246,7 @@ pub enum CallResponse {
         /// Whether the next save can be a delta on top of `latest`.
         takes_delta: bool,
     },
-    /// The cluster has not been finalized at version 4, so the directory must be saved with [`RunnerCall::PutDirectory`].
+    /// The cluster is below version 4, and accepts no incremental save. Only a manager of 0.4.0 sends this.
     NeedsArchive,
 }
 

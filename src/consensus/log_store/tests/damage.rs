@@ -105,7 +105,10 @@ fn places(length: u64, count: u64) -> impl Iterator<Item = u64> {
 #[tokio::test]
 async fn small_appends_seldom_change_the_length_of_the_file_and_its_zeros_hide_none() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = open(dir.path());
+    // Without the journal, every append syncs sled.
+    let sled = Arc::new(disk::SledDisk::open(dir.path()).unwrap());
+    let (mut store, writer) = TestStore::on_disk(sled, TailLimits::default(), no_fatal()).unwrap();
+    driver::spawn(writer, store.queue.downgrade(), driver::Watch::default()).unwrap();
     let mut lengths = BTreeSet::new();
     for index in 0..600 {
         store.blocking_append([entry(1, index, 1000)]).await.unwrap();
