@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     blobs::{Blobs, Uploader},
-    command::{NewSave, Principal, SaveCommand},
+    command::{NewSave, Outcome, Principal, Reply, SaveCommand, SaveOutcome},
     consensus::Consensus,
     model::{
         Revision, error_chain,
@@ -29,11 +29,35 @@ const MEMORY_BYTES: usize = 64 << 20;
 /// A batch of several deltas shows that the manager is busy. It is followed by a pause as long as it took, up to this.
 const MAX_PAUSE: Duration = Duration::from_millis(20);
 
+/// The part of a log entry's reply that concerns one of its saves.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Committed {
+    pub revision: Revision,
+    /// `None` before cluster version 5, when only the state at `revision` or later has the outcome.
+    pub outcome: Option<SaveOutcome>,
+}
+
+impl Committed {
+    /// Selects the save at `position` in the entry.
+    pub(crate) fn of(reply: &Reply, position: usize) -> Self {
+        let outcome = match &reply.result {
+            Ok(Outcome::Saves(outcomes)) => outcomes.get(position).cloned(),
+            Ok(_) => None,
+            // The whole entry was rejected, for example because its blob may have been collected.
+            Err(_) => Some(SaveOutcome::Skipped),
+        };
+        Self {
+            revision: reply.revision,
+            outcome,
+        }
+    }
+}
+
 struct Waiting {
     save: NewSave,
     segment: Vec<u8>,
     _memory: OwnedSemaphorePermit,
-    reply: oneshot::Sender<Result<Revision, String>>,
+    reply: oneshot::Sender<Result<Committed, String>>,
 }
 
 /// The queue of a manager's deltas.
@@ -64,13 +88,13 @@ impl Batcher {
             .map_err(|error| error.to_string())
     }
 
-    /// Proposes a save with one segment. Returns a revision by which it was accepted or skipped.
+    /// Proposes a save with one segment.
     pub(crate) async fn submit(
         &self,
         save: NewSave,
         segment: Vec<u8>,
         _memory: OwnedSemaphorePermit,
-    ) -> Result<Revision, String> {
+    ) -> Result<Committed, String> {
         let (reply, replied) = oneshot::channel();
         // If the task has ended, the reply is dropped too.
         let _ = self
@@ -97,9 +121,10 @@ async fn serve(consensus: Consensus, blobs: Arc<Blobs>, mut waiting: mpsc::Recei
             batch.push(next);
         }
         let (result, is_busy) = (commit(&consensus, &blobs, &batch).await, batch.len() > 1);
-        for one in batch {
+        for (at, one) in batch.into_iter().enumerate() {
+            let own = result.as_ref().map(|all| all[at].clone());
             // A runner that has gone sends its save again.
-            let _ = one.reply.send(result.clone());
+            let _ = one.reply.send(own.map_err(String::clone));
         }
         if is_busy {
             sleep(began.elapsed().min(MAX_PAUSE)).await;
@@ -107,7 +132,12 @@ async fn serve(consensus: Consensus, blobs: Arc<Blobs>, mut waiting: mpsc::Recei
     }
 }
 
-async fn commit(consensus: &Consensus, blobs: &Arc<Blobs>, batch: &[Waiting]) -> Result<Revision, String> {
+/// Returns one result for each save, in the order of `batch`.
+async fn commit(
+    consensus: &Consensus,
+    blobs: &Arc<Blobs>,
+    batch: &[Waiting],
+) -> Result<Vec<Committed>, String> {
     let content = Vec::from_iter(batch.iter().map(|one| &one.segment[..])).concat();
     let stored = blobs
         .store_bytes(Uploader::Save, content.into())
@@ -115,6 +145,7 @@ async fn commit(consensus: &Consensus, blobs: &Arc<Blobs>, batch: &[Waiting]) ->
         .map_err(|error| error_chain(&error))?;
     // A checkpoint's version is its entry's revision, and is unique within an agent. So its replicas go into different entries.
     let (mut entries, mut counts, mut offset) = (BTreeMap::<usize, Vec<_>>::new(), BTreeMap::new(), 0);
+    let mut positions = Vec::with_capacity(batch.len());
     for Waiting { save, segment, .. } in batch {
         let (count, bytes) = (
             counts.entry(save.replica.agent).or_insert(0),
@@ -125,7 +156,9 @@ async fn commit(consensus: &Consensus, blobs: &Arc<Blobs>, batch: &[Waiting]) ->
             offset,
             bytes,
         }];
-        entries.entry(*count).or_default().push(NewSave {
+        let entry = entries.entry(*count).or_default();
+        positions.push((*count, entry.len()));
+        entry.push(NewSave {
             segments,
             ..save.clone()
         });
@@ -145,5 +178,33 @@ async fn commit(consensus: &Consensus, blobs: &Arc<Blobs>, batch: &[Waiting]) ->
     let replies = try_join_all(entries.into_values().map(propose))
         .await
         .map_err(|error| error_chain(&error))?;
-    Ok(replies.iter().map(|reply| reply.revision).max().unwrap_or(0))
+    let committed = |(entry, position): (usize, usize)| Committed::of(&replies[entry], position);
+    Ok(positions.into_iter().map(committed).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Rejection;
+
+    fn outcome(result: Result<Outcome, Rejection>, position: usize) -> Option<SaveOutcome> {
+        let reply = Reply {
+            revision: 7,
+            replayed: false,
+            result,
+        };
+        Committed::of(&reply, position).outcome
+    }
+
+    #[test]
+    fn only_the_reply_of_an_older_version_leaves_the_outcome_to_the_state() {
+        let full = SaveOutcome::Rejected(Rejection::Quota("full".into()));
+        let saves = Outcome::Saves(vec![SaveOutcome::Skipped, full.clone()]);
+        assert_eq!(outcome(Ok(saves), 1), Some(full));
+        assert_eq!(
+            outcome(Err(Rejection::Busy("too late".into())), 1),
+            Some(SaveOutcome::Skipped)
+        );
+        assert_eq!(outcome(Ok(Outcome::Done), 1), None);
+    }
 }

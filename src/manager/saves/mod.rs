@@ -16,7 +16,10 @@ mod fold;
 mod source;
 mod upload;
 
-pub(crate) use self::{batch::Batcher, source::StoredSave};
+pub(crate) use self::{
+    batch::{Batcher, Committed},
+    source::StoredSave,
+};
 pub use self::{
     download::Downloads,
     files::{Listing, OpenSave},

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Precondition;
+use super::{Precondition, Rejection};
 use crate::{
-    Blob, BlobId, BlobOwner, PlacementId, ReplicaId, Revision, Timestamp,
+    Blob, BlobId, BlobOwner, Checkpoint, PlacementId, ReplicaId, Revision, Timestamp,
     save::{SaveChoice, SaveLink, Segment},
 };
 
@@ -92,7 +92,7 @@ pub enum SaveCommand {
         writer: Writer,
         restore: Option<u64>,
     },
-    /// Adds saves of different agents. Each is accepted or skipped on its own.
+    /// Adds saves of different agents. Each is accepted or skipped on its own, and has its own [`SaveOutcome`].
     Put {
         /// The blob that their segments share. Any other segment must be staged.
         batch: Option<Stored>,
@@ -130,6 +130,22 @@ pub struct NewSave {
     pub segments: Vec<Segment>,
     /// See [`Checkpoint::lag_millis`](crate::Checkpoint::lag_millis).
     pub lag_millis: u32,
+}
+
+/// The outcome of one save in [`SaveCommand::Put`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum SaveOutcome {
+    /// It is the replica's latest checkpoint, through this entry or an earlier one.
+    Saved(Checkpoint),
+    /// It does not follow the latest checkpoint, or is a delta where all files are needed.
+    Outdated {
+        latest: Option<Checkpoint>,
+        takes_delta: bool,
+    },
+    /// Its writer is fenced, or it exceeds a quota.
+    Rejected(Rejection),
+    /// Its segments are no longer stored, or the entry has another save of its agent. It can be sent again.
+    Skipped,
 }
 
 impl From<SaveCommand> for super::Command {

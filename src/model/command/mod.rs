@@ -289,6 +289,8 @@ pub enum Outcome {
         /// Whether it did not exist before.
         created: bool,
     },
+    /// The outcome of each save of a batch, in their order. Before cluster version 5, the outcome is `Done`.
+    Saves(Vec<SaveOutcome>),
 }
 
 /// Why a command had no effect.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::history::is_same_minute;
 use crate::{
     Decision, Index, State,
-    command::{NewSave, Outcome, Rejection, SaveCommand, Stored},
+    command::{NewSave, Outcome, Rejection, SaveCommand, SaveOutcome, Stored},
     model::{AgentId, Blob, Checkpoint, MAX_STATE_DIR_BYTES, ReplicaId, Revision, Timestamp, save::Segment},
 };
 
@@ -105,17 +105,27 @@ impl State {
     fn put_saves(&mut self, batch: Option<Stored>, saves: &[NewSave]) -> Decision {
         self.check_uncollected(batch.as_slice())?;
         let mut agents = BTreeSet::new();
+        let mut outcomes = Vec::with_capacity(saves.len());
+        let quota = batch.map_or(0, |batch| batch.quota);
         for save in saves {
+            let bytes = self.batched_bytes(save, batch);
+            let is_accepted = bytes.is_some_and(|bytes| self.check_save(save, bytes, quota).is_ok());
             // A version is the entry's revision, and must be unique within an agent.
-            if self.accepts(save, batch) && agents.insert(save.replica.agent) {
+            if is_accepted && agents.insert(save.replica.agent) {
                 self.add_save(save);
             }
+            let outcome = self.save_outcome(save, bytes.unwrap_or(0), quota);
+            outcomes.push(outcome.unwrap_or(SaveOutcome::Skipped));
         }
         if let Some(batch) = batch {
             self.lost_blobs.remove(&batch.blob.id);
             self.evict_bundles_over(batch.quota);
         }
-        Ok(Outcome::Done)
+        // The reply may go to a manager of 0.4.0, which cannot decode the outcomes.
+        if !self.is_v5() {
+            return Ok(Outcome::Done);
+        }
+        Ok(Outcome::Saves(outcomes))
     }
 
     /// Rejects blobs that the managers may already have deleted.
@@ -128,17 +138,33 @@ impl State {
         }
     }
 
-    fn accepts(&self, save: &NewSave, batch: Option<Stored>) -> bool {
+    /// The weight of a save's segments in the batch. Returns `None` if any other segment is not staged.
+    fn batched_bytes(&self, save: &NewSave, batch: Option<Stored>) -> Option<u64> {
         let (mut batched, mut staged) = (0, self.chunks_of(save.replica));
         for segment in &save.segments {
             if batch.is_some_and(|batch| batch.blob == segment.blob) {
                 batched += segment.weight();
             } else if !(segment.is_whole() && staged.remove(&segment.blob)) {
-                return false;
+                return None;
             }
         }
-        self.check_save(save, batched, batch.map_or(0, |batch| batch.quota))
-            .is_ok()
+        Some(batched)
+    }
+
+    /// The outcome of a save that has already taken effect, or that [`Self::check_save`] rejects. Any other save has none yet.
+    pub fn save_outcome(&self, save: &NewSave, bytes: u64, quota: u64) -> Option<SaveOutcome> {
+        let latest = self.checkpoint(save.replica);
+        if let Some(same) = latest.filter(|one| (one.blob, one.epoch) == (save.link.save, save.writer.epoch))
+        {
+            return Some(SaveOutcome::Saved(same));
+        }
+        Some(match self.check_save(save, bytes, quota).err()? {
+            Rejection::Busy(_) => SaveOutcome::Outdated {
+                latest,
+                takes_delta: self.takes_delta(save.replica),
+            },
+            other => SaveOutcome::Rejected(other),
+        })
     }
 
     /// Checks a save's writer and predecessor, and that `bytes` more fit into the quota.

@@ -34,7 +34,7 @@ pub(super) async fn prefetched(
     rollout: Revision,
     has_failed: bool,
     stream: &mut Stream,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let result = match has_failed {
         true => Err(sanitize(
             &read_argument::<String>(stream, MAX_CALL_ANSWER_BYTES).await?,
@@ -49,5 +49,5 @@ pub(super) async fn prefetched(
         result,
     };
     author.propose(Command::Bundle(report)).await.map_err(failed)?;
-    Err(CallResponse::Recorded)
+    Ok(CallResponse::Recorded)
 }

@@ -32,8 +32,8 @@ use crate::{
 /// For a runner to send the next part of a checkpoint.
 pub(super) const SILENT: Duration = Duration::from_secs(10);
 
-/// The result of a call: `Ok` if the response has been sent, or else the response that is still to be sent.
-pub(super) type CallResult = Result<(), CallResponse>;
+/// The result of a call, or of one of its steps. `Err` is the response that reports a failure to the runner.
+pub(super) type CallResult<T = ()> = Result<T, CallResponse>;
 
 pub(super) fn failed(error: impl std::error::Error + 'static) -> CallResponse {
     CallResponse::Failed(sanitize(&error_chain(&error), 400))
@@ -51,87 +51,99 @@ pub(in crate::session) async fn answer(
         epoch,
         boot: author.boot,
     };
-    let answered = match call {
+    // `None` if the call has sent its own response.
+    let response = match call {
         RunnerCall::PutCheckpoint {
             placement,
             epoch,
             blob,
             after,
-        } => put(core, author, writer(placement, epoch), (blob, after), &mut stream).await,
+        } => put(core, author, writer(placement, epoch), (blob, after), &mut stream)
+            .await
+            .map(Some),
         RunnerCall::GetCheckpoint {
             placement,
             version,
             offset,
-        } => get(core, author, placement, (version, offset), &mut stream).await,
+        } => get(core, author, placement, (version, offset), &mut stream)
+            .await
+            .map(|()| None),
         RunnerCall::PutDirectory {
             placement,
             epoch,
             blob,
             after,
-        } => directory::put(core, author, writer(placement, epoch), (blob, after), &mut stream).await,
+        } => directory::put(core, author, writer(placement, epoch), (blob, after), &mut stream)
+            .await
+            .map(Some),
         RunnerCall::OpenDirectory {
             placement,
             epoch,
             restore,
-        } => saves::open(core, author, writer(placement, epoch), restore).await,
-        RunnerCall::PutSave(header) => {
-            Box::pin(saves::put(
-                core,
-                author,
-                writer(header.placement, header.epoch),
-                header,
-                &mut stream,
-            ))
+        } => saves::open(core, author, writer(placement, epoch), restore)
             .await
+            .map(Some),
+        RunnerCall::PutSave(header) => {
+            let writer = writer(header.placement, header.epoch);
+            Box::pin(saves::put(core, author, writer, header, &mut stream))
+                .await
+                .map(Some)
         }
         RunnerCall::ReadSave { placement, version } => {
-            saves::read(core, author, placement, version, &mut stream).await
+            saves::read(core, author, placement, version, &mut stream)
+                .await
+                .map(|()| None)
         }
-        RunnerCall::GetBundle { bundle, offset } => {
-            bundles::get(core, author, bundle, offset, &mut stream).await
-        }
+        RunnerCall::GetBundle { bundle, offset } => bundles::get(core, author, bundle, offset, &mut stream)
+            .await
+            .map(|()| None),
         RunnerCall::Prefetched {
             placement,
             rollout,
             failed,
-        } => bundles::prefetched(author, placement, rollout, failed, &mut stream).await,
+        } => bundles::prefetched(author, placement, rollout, failed, &mut stream)
+            .await
+            .map(Some),
         RunnerCall::Activity { placement, activity } => {
-            record_activity(core, author, placement, activity).await
+            record_activity(core, author, placement, activity).await.map(Some)
         }
         RunnerCall::CheckDirectory { replica, epoch, base } => {
-            let state = core.consensus.read().await;
-            Err(state.map_or_else(failed, |state| {
-                CallResponse::Directory(state.directory_status(replica, epoch, base))
-            }))
+            let state = core.consensus.read().await.map_err(failed);
+            state.map(|state| {
+                Some(CallResponse::Directory(
+                    state.directory_status(replica, epoch, base),
+                ))
+            })
         }
         RunnerCall::Drain(id) => {
             let state = core.consensus.objects();
             let placement = state
                 .placement(id)
                 .filter(|one| one.container == author.container);
-            Err(CallResponse::Drain {
+            Ok(Some(CallResponse::Drain {
                 seconds: placement.map_or(0, |one| state.drain_seconds(one)),
                 holds_messages: placement.is_some_and(|one| state.holds_messages(one)),
-            })
+            }))
         }
         RunnerCall::CheckAttempt { placement, restarts } => {
             let state = core.consensus.objects();
             let own = state
                 .placement(placement)
                 .filter(|one| one.container == author.container);
-            Err(match own.is_some_and(|one| state.allows_attempt(one, restarts)) {
-                true => CallResponse::Recorded,
-                false => CallResponse::Failed("the attempt has not been counted".into()),
-            })
+            if own.is_some_and(|one| state.allows_attempt(one, restarts)) {
+                Ok(Some(CallResponse::Recorded))
+            } else {
+                Err(CallResponse::Failed("the attempt has not been counted".into()))
+            }
         }
         RunnerCall::OfferEngine => add_engine(core, author, &mut stream).await,
-        RunnerCall::Departure => report_departure(core, author).await,
+        RunnerCall::Departure => report_departure(core, author).await.map(Some),
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };
     let last = async {
-        if let Err(answer) = answered {
-            say(&mut stream, &answer).await?;
+        if let Some(response) = response.unwrap_or_else(Some) {
+            say(&mut stream, &response).await?;
         }
         stream.shutdown().await.map_err(failed)?;
         // Dropped before the runner has ended its side, the stream would be cut.
@@ -147,7 +159,7 @@ async fn record_activity(
     author: &RunnerProposer,
     placement: PlacementId,
     activity: ProcessActivity,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let is_known = |state: &State| {
         state
             .placement(placement)
@@ -163,13 +175,17 @@ async fn record_activity(
         let report = Command::Agent(AgentCommand::Sleep(report));
         author.propose(report).await.map_err(failed)?;
     }
-    Err(CallResponse::Recorded)
+    Ok(CallResponse::Recorded)
 }
 
 /// A runner without the permission is rejected here already, so that it writes nothing to the log.
-async fn add_engine(core: &Core, author: &RunnerProposer, stream: &mut Stream) -> CallResult {
+async fn add_engine(
+    core: &Core,
+    author: &RunnerProposer,
+    stream: &mut Stream,
+) -> CallResult<Option<CallResponse>> {
     let Some(url) = read_argument::<Option<EngineUrl>>(stream, MAX_CALL_ANSWER_BYTES).await? else {
-        return report_membership(core, author, stream).await;
+        return report_membership(core, author, stream).await.map(|()| None);
     };
     let (id, runner, boot) = (EngineId(rand::random()), author.container, author.boot);
     core.consensus
@@ -188,7 +204,7 @@ async fn add_engine(core: &Core, author: &RunnerProposer, stream: &mut Stream) -
         .map_err(failed)?
         .result
         .map_err(refused)?;
-    Err(CallResponse::Recorded)
+    Ok(Some(CallResponse::Recorded))
 }
 
 /// Answers an empty offer. A second frame has the runner's name, and why its engine cannot be used, if it cannot.
@@ -208,10 +224,10 @@ async fn report_membership(core: &Core, author: &RunnerProposer, stream: &mut St
 }
 
 /// Fails without a quorum, because no replica can move then.
-async fn report_departure(core: &Core, author: &RunnerProposer) -> CallResult {
+async fn report_departure(core: &Core, author: &RunnerProposer) -> CallResult<CallResponse> {
     let (state, runner) = (core.consensus.read().await.map_err(failed)?, author.container);
     let answer = run_blocking(move || plan::departure(&state, runner)).await;
-    Err(answer.unwrap_or_else(failed))
+    answer.map_err(failed)
 }
 
 pub(super) async fn say(stream: &mut Stream, answer: &CallResponse) -> CallResult {
@@ -273,7 +289,7 @@ async fn put(
     writer: Writer,
     (blob, after): (Blob, Option<Revision>),
     stream: &mut Stream,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let replica = admit(core, author, writer, (blob, after)).await?;
     let mut upload = core
         .blobs
@@ -310,16 +326,19 @@ pub(super) async fn commit(
     author: &RunnerProposer,
     replica: ReplicaId,
     put: CheckpointCommand,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let reply = author.propose(Command::Checkpoint(put)).await.map_err(failed)?;
-    Err(match reply.result {
-        Ok(Outcome::CheckpointSaved(saved)) => CallResponse::Saved(saved),
+    match reply.result {
+        Ok(Outcome::CheckpointSaved(saved)) => Ok(CallResponse::Saved(saved)),
         Err(Rejection::Condition { .. }) => {
-            CallResponse::Latest(core.consensus.read().await.map_err(failed)?.checkpoint(replica))
+            let state = core.consensus.read().await.map_err(failed)?;
+            Err(CallResponse::Latest(state.checkpoint(replica)))
         }
-        Err(rejection) => refused(rejection),
-        Ok(_) => CallResponse::Failed("unexpected response from the cluster".into()),
-    })
+        Err(rejection) => Err(refused(rejection)),
+        Ok(_) => Err(CallResponse::Failed(
+            "unexpected response from the cluster".into(),
+        )),
+    }
 }
 
 pub(super) async fn receive(stream: &mut Stream, upload: &mut Upload) -> CallResult {

@@ -32,7 +32,7 @@ pub(super) async fn put(
     writer: Writer,
     (blob, after): (Blob, Option<Revision>),
     stream: &mut Stream,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let chunks = read_chunk_list(stream, MAX_CHUNK_BYTES).await?;
     if blob.bytes > MAX_ARCHIVE_BYTES {
         return Err(too_large());

@@ -1,6 +1,4 @@
 //! A runner's calls for the incremental saves of a state directory: opens it, saves its changes, and reads a save.
-//!
-//! As in all calls, `Err` carries the last response, which may be a success.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +17,7 @@ use super::{
 };
 use crate::{
     blobs::{BlobError, PART},
-    command::{NewSave, Rejection, SaveCommand, Writer},
+    command::{NewSave, SaveCommand, SaveOutcome, Writer},
     consensus::DEADLINE,
     model::{
         CallResponse, MAX_CALL_ANSWER_BYTES, PlacementId, ReplicaId, Revision, Timestamp,
@@ -30,7 +28,7 @@ use crate::{
         text::sanitize,
     },
     save_format::Source,
-    saves::StoredSave,
+    saves::{Committed, StoredSave},
     session::{Core, access::proposer::RunnerProposer},
     state::State,
     telemetry::{SAVE_BYTES, SAVE_LAG, SAVE_MISSED},
@@ -49,7 +47,7 @@ pub(super) async fn open(
     author: &RunnerProposer,
     writer: Writer,
     restore: Option<u64>,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let state = core.consensus.read().await.map_err(failed)?;
     let replica = replica_of(&state, author, writer.placement)?;
     state.may_save(replica, Some(writer)).map_err(refused)?;
@@ -66,7 +64,7 @@ pub(super) async fn open(
             .await;
         reply.map_err(failed)?.result.map_err(refused)?;
     }
-    Err(opened(&state, replica))
+    Ok(opened(&state, replica))
 }
 
 fn opened(state: &State, replica: ReplicaId) -> CallResponse {
@@ -82,7 +80,7 @@ pub(super) async fn put(
     writer: Writer,
     header: SaveHeader,
     stream: &mut Stream,
-) -> CallResult {
+) -> CallResult<CallResponse> {
     let (began, now, link) = (Instant::now(), SystemTime::now(), header.link);
     say(stream, &CallResponse::Bytes { offset: 0 }).await?;
     let age: SaveAge = read_argument(stream, MAX_CALL_ANSWER_BYTES).await?;
@@ -106,46 +104,55 @@ pub(super) async fn put(
         segments: Vec::new(),
         lag_millis: age.oldest_write.as_millis().try_into().unwrap_or(u32::MAX),
     };
-    let (revision, bytes) = match header.batched {
-        Some(bytes) => (put_batched(core, &save, bytes, stream).await?, bytes.into()),
+    let (outcome, stored_bytes) = match header.batched {
+        Some(bytes) => put_batched(core, &save, bytes, stream).await?,
         None => put_staged(core, author, &save, stream).await?,
     };
-    // An entry has many saves and one result, so the state tells what became of this one.
-    core.consensus
-        .at_least(revision, Instant::now() + DEADLINE)
-        .await
-        .map_err(failed)?;
-    let response = check(core, &core.consensus.state(), &save, header.batched.unwrap_or(0));
-    if matches!(response, Err(CallResponse::Saved(_))) {
+    if let (SaveOutcome::Saved(_), Some(bytes)) = (&outcome, stored_bytes) {
         histogram!(SAVE_LAG).record(age.oldest_write.as_secs_f64() + began.elapsed().as_secs_f64());
         counter!(SAVE_BYTES).increment(bytes);
         counter!(SAVE_MISSED).increment(header.missed.into());
     }
-    response.and(Err(CallResponse::Failed(
-        "the save's data was no longer stored when it was committed".into(),
-    )))
+    match outcome {
+        SaveOutcome::Saved(saved) => Ok(CallResponse::Saved(saved)),
+        SaveOutcome::Outdated { latest, takes_delta } => Err(CallResponse::Opened { latest, takes_delta }),
+        SaveOutcome::Rejected(rejection) => Err(refused(rejection)),
+        SaveOutcome::Skipped => Err(CallResponse::Failed(
+            "the save's data was no longer stored when it was committed".into(),
+        )),
+    }
 }
 
-/// Returns the response to a save that has taken effect, or that the state would skip.
-fn check(core: &Core, state: &State, save: &NewSave, bytes: u32) -> CallResult {
-    let latest = state.checkpoint(save.replica);
-    if let Some(same) = latest.filter(|one| (one.blob, one.epoch) == (save.link.save, save.writer.epoch)) {
-        return Err(CallResponse::Saved(same));
-    }
+/// The outcome of a save that has taken effect in `state`, or that `state` would skip.
+fn outcome_in(core: &Core, state: &State, save: &NewSave, bytes: u32) -> Option<SaveOutcome> {
     // Alone in its batch, the segment counts as a whole blob.
     let weight = u64::from(bytes).next_multiple_of(4 << 10);
-    state
-        .check_save(save, weight, core.blobs.quota())
-        .map_err(|rejection| match rejection {
-            Rejection::Busy(_) => opened(state, save.replica),
-            other => refused(other),
-        })
+    state.save_outcome(save, weight, core.blobs.quota())
 }
 
-/// As [`check`], before anything is stored. This manager may be behind, so only a read through the quorum can refuse.
-async fn admit(core: &Core, save: &NewSave, bytes: u32) -> CallResult {
-    if check(core, &core.consensus.objects(), save, bytes).is_err() {
-        check(core, &*core.consensus.read().await.map_err(failed)?, save, bytes)?;
+/// Returns the outcome of a proposed save once this manager has applied it. The next save is checked against this manager's state.
+async fn await_outcome(
+    core: &Core,
+    committed: Committed,
+    save: &NewSave,
+    bytes: u32,
+) -> CallResult<SaveOutcome> {
+    core.consensus
+        .at_least(committed.revision, Instant::now() + DEADLINE)
+        .await
+        .map_err(failed)?;
+    let from_state = || outcome_in(core, &core.consensus.state(), save, bytes);
+    let outcome = committed.outcome.or_else(from_state);
+    Ok(outcome.unwrap_or(SaveOutcome::Skipped))
+}
+
+/// Returns the outcome of a save that need not be stored. This manager may be behind, so only a read through the quorum decides that.
+async fn early_outcome(core: &Core, save: &NewSave, bytes: u32) -> CallResult<Option<SaveOutcome>> {
+    if outcome_in(core, &core.consensus.objects(), save, bytes).is_some() {
+        let state = core.consensus.read().await.map_err(failed)?;
+        if let Some(outcome) = outcome_in(core, &state, save, bytes) {
+            return Ok(Some(outcome));
+        }
     }
     // The runner may delete its directory after this save, so this is the last chance to replace lost data. It retries until the leader
     // has recorded the loss, and then sends all files.
@@ -153,7 +160,7 @@ async fn admit(core: &Core, save: &NewSave, bytes: u32) -> CallResult {
     if is_final_delta && timeout(VERIFIED_WITHIN, is_base_lost(core, save)).await == Ok(true) {
         return Err(opened(&core.consensus.objects(), save.replica));
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Whether a delta builds on a blob of which no reachable manager has an intact copy. The newest are verified first.
@@ -172,12 +179,13 @@ async fn is_base_lost(core: &Core, save: &NewSave) -> bool {
     false
 }
 
+/// Returns the save's outcome, and the size of its segment if that was stored.
 async fn put_batched(
     core: &Core,
     save: &NewSave,
     bytes: u32,
     stream: &mut Stream,
-) -> Result<Revision, CallResponse> {
+) -> CallResult<(SaveOutcome, Option<u64>)> {
     let memory = core.saves.reserve(bytes).await.map_err(CallResponse::Failed)?;
     let mut segment = vec![0; bytes as usize];
     for part in segment.chunks_mut(PART) {
@@ -186,20 +194,26 @@ async fn put_batched(
             .map_err(failed)?
             .map_err(failed)?;
     }
-    admit(core, save, bytes).await?;
+    if let Some(outcome) = early_outcome(core, save, bytes).await? {
+        return Ok((outcome, None));
+    }
     let submitted = core.saves.submit(save.clone(), segment, memory).await;
-    submitted.map_err(|why| CallResponse::Failed(sanitize(&why, 400)))
+    let committed = submitted.map_err(|why| CallResponse::Failed(sanitize(&why, 400)))?;
+    let outcome = await_outcome(core, committed, save, bytes).await?;
+    Ok((outcome, Some(bytes.into())))
 }
 
-/// Returns the revision of the save's entry, and the size of its segments.
+/// Returns the save's outcome, and the size of its segments if they were stored.
 async fn put_staged(
     core: &Core,
     author: &RunnerProposer,
     save: &NewSave,
     stream: &mut Stream,
-) -> Result<(Revision, u64), CallResponse> {
+) -> CallResult<(SaveOutcome, Option<u64>)> {
     let chunks = directory::read_chunk_list(stream, MAX_SEGMENT_BYTES).await?;
-    admit(core, save, 0).await?;
+    if let Some(outcome) = early_outcome(core, save, 0).await? {
+        return Ok((outcome, None));
+    }
     let (bytes, NewSave { replica, writer, .. }) = (chunks.iter().map(|chunk| chunk.bytes).sum(), save);
     let (state, offered) = (core.consensus.state(), BTreeSet::from_iter(&chunks));
     let quota = state.quota_for_save(save, bytes, core.blobs.quota());
@@ -226,7 +240,8 @@ async fn put_staged(
         .propose(SaveCommand::Put { batch: None, saves }.into())
         .await
         .map_err(failed)?;
-    Ok((reply.revision, bytes))
+    let outcome = await_outcome(core, Committed::of(&reply, 0), save, 0).await?;
+    Ok((outcome, Some(bytes)))
 }
 
 pub(super) async fn read(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::{
-    command::{AgentEdit, CheckpointCommand, NewSave, SaveCommand, Stored, Writer},
+    command::{AgentEdit, CheckpointCommand, NewSave, SaveCommand, SaveOutcome, Stored, Writer},
     model::{
         Blob, EventType, WentBack,
         golden::golden,
@@ -323,6 +323,73 @@ fn the_commands_and_tables_of_saves_keep_their_encoding() {
         };
         assert!(again == bytes, "{name}");
     }
+}
+
+fn outcome(bench: &mut StateFixture, batch: Stored, saves: &[NewSave]) -> Outcome {
+    let put = SaveCommand::Put {
+        batch: Some(batch),
+        saves: saves.into(),
+    };
+    bench.apply(put.into()).unwrap()
+}
+
+#[test]
+fn each_save_of_a_batch_has_its_own_outcome() {
+    let mut bench = running().at_version(5);
+    let good = next(&bench, 1, 1);
+    let other = next(&bench, 2, 1);
+    let mut rival = good.clone();
+    rival.link.save = batch(2).blob;
+    let mut fenced = other.clone();
+    fenced.writer.epoch += 1;
+    let mut unstored = other.clone();
+    unstored.segments = vec![Segment::whole(batch(3).blob)];
+
+    let result = outcome(&mut bench, batch(1), &[fenced, good.clone(), rival, unstored]);
+    let saved = bench.state.checkpoint(replica(1)).unwrap();
+    let Outcome::Saves(outcomes) = result else {
+        panic!("{result:?}");
+    };
+    assert!(
+        matches!(outcomes[0], SaveOutcome::Rejected(Rejection::Refused(_))),
+        "{outcomes:?}"
+    );
+    let outdated = SaveOutcome::Outdated {
+        latest: Some(saved),
+        takes_delta: true,
+    };
+    assert_eq!(
+        outcomes[1..],
+        [SaveOutcome::Saved(saved), outdated, SaveOutcome::Skipped]
+    );
+
+    // A repeat succeeds without a second checkpoint, even if the quota is full by now.
+    let full = Stored { quota: 1, ..batch(1) };
+    let Outcome::Saves(outcomes) = outcome(&mut bench, full, &[good, other]) else {
+        panic!("no outcomes");
+    };
+    assert_eq!(outcomes[0], SaveOutcome::Saved(saved));
+    assert!(
+        matches!(outcomes[1], SaveOutcome::Rejected(Rejection::Quota(_))),
+        "{outcomes:?}"
+    );
+    assert_eq!(bench.state.checkpoint(replica(2)), None);
+}
+
+#[test]
+fn before_version_5_the_reply_to_a_batch_is_one_that_older_managers_decode() {
+    let mut bench = running();
+    let save = next(&bench, 1, 1);
+    assert_eq!(bench.state.save_outcome(&save, 100, u64::MAX), None);
+    assert_eq!(
+        outcome(&mut bench, batch(1), std::slice::from_ref(&save)),
+        Outcome::Done
+    );
+    let saved = bench.state.checkpoint(replica(1)).unwrap();
+    assert_eq!(
+        bench.state.save_outcome(&save, 100, u64::MAX),
+        Some(SaveOutcome::Saved(saved))
+    );
 }
 
 #[test]

@@ -229,6 +229,14 @@ fn outcomes() -> Vec<Outcome> {
             created: true,
         },
         Outcome::Put { created: true },
+        Outcome::Saves(vec![
+            crate::command::SaveOutcome::Outdated {
+                latest: None,
+                takes_delta: true,
+            },
+            crate::command::SaveOutcome::Rejected(Rejection::Quota("full".into())),
+            crate::command::SaveOutcome::Skipped,
+        ]),
     ];
     let number = |outcome: &Outcome| match outcome {
         Outcome::Done => 0,
@@ -254,6 +262,7 @@ fn outcomes() -> Vec<Outcome> {
         Outcome::EmergencyResumed { .. } => 20,
         Outcome::StatePut { .. } => 21,
         Outcome::Put { .. } => 22,
+        Outcome::Saves(_) => 23,
     };
     assert!(all.iter().map(number).eq(0..all.len()));
     all
