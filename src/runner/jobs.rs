@@ -34,12 +34,12 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
+    connection::reason::Reason,
     machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
         StatusDetails, error_chain, session::PlacementReport, text::sanitize,
     },
-    reason::Reason,
     security::files::{self, Access},
 };
 

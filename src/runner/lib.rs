@@ -36,7 +36,6 @@ mod isolation;
 mod jobs;
 mod liveness;
 mod process;
-mod reason;
 mod streams;
 
 use std::{

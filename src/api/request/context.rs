@@ -213,11 +213,8 @@ impl RequestContext {
         body::read(headers, body, limit, within, &mut self.body_room).await
     }
 
-    /// The body as JSON, with its bytes for the fingerprint.
-    ///
-    /// # Errors
-    /// As [`body::expect_json`], [`body::read`] and [`body::parse`].
-    pub async fn json<T: DeserializeOwned>(&mut self) -> Result<(T, Bytes), Problem> {
+    /// The body as JSON, with its bytes for the fingerprint. It fails as [`body::expect_json`] and [`body::parse`] do.
+    pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<(T, Bytes), Problem> {
         let bytes = self.json_bytes().await?;
         Ok((body::parse(&bytes)?, bytes))
     }

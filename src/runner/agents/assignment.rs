@@ -6,8 +6,8 @@ use tokio::sync::watch;
 
 use super::{context::AgentContext, placement::DesiredPlacement};
 use crate::{
+    connection::reason::Reason,
     model::{AgentState, PlacementId, ReplicaId, session::PlacementReport},
-    reason::Reason,
 };
 
 /// What the task of a placement shares with the types that manage its files.

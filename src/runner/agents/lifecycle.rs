@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     blocking,
+    connection::reason::Reason,
     files::sync::Gate,
     http::Listener,
     hub::AgentHub,
@@ -32,7 +33,6 @@ use crate::{
             signals::Scope,
         },
     },
-    reason::Reason,
     streams::proxy::Endpoint,
 };
 

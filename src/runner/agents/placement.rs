@@ -36,11 +36,11 @@ use crate::{
     backoff::Backoff,
     blocking,
     bundles::cache::Hold,
+    connection::reason::Reason,
     files::{ReplicaFiles, remote},
     jobs::{LAST_OUTPUT, Outcome},
     model::{AgentSpec, AgentState, Checkpoint, DisconnectPolicy, FilesPolicy, Generation, Revision},
     process::{program::AgentIdentity, shim_link::ShimExit},
-    reason::Reason,
 };
 
 /// The pauses between starts, and how long a process must have run for them to begin anew.

@@ -9,6 +9,7 @@ use super::{
     placement::DesiredPlacement, record::Record,
 };
 use crate::{
+    connection::reason::Reason,
     files::{
         kept::{self, local_checkpoint},
         layout,
@@ -24,7 +25,6 @@ use crate::{
         program::AgentIdentity,
         shim_link::NewTether,
     },
-    reason::Reason,
     streams::proxy,
 };
 

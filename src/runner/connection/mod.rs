@@ -5,5 +5,6 @@ pub(super) mod last_session;
 pub(super) mod link;
 pub(super) mod list;
 pub mod pace;
+pub(super) mod reason;
 pub(super) mod reports;
 pub(super) mod session;

@@ -26,6 +26,7 @@ use self::spool::spool;
 use crate::{
     agents::{assignment::Assignment, context::RunnerServices, placement::DesiredPlacement},
     blocking,
+    connection::reason::not_saved,
     files::{
         kept::local_checkpoint,
         remote::{PAUSES, save::Replaced, transfer},
@@ -39,7 +40,6 @@ use crate::{
     model::{
         Blob, CallResponse, Checkpoint, PlacementId, Precondition, ReplicaId, Revision, RunnerCall, digest,
     },
-    reason::not_saved,
 };
 
 /// What the agent has sent, until it is acknowledged.

@@ -19,10 +19,10 @@ use crate::{
         placement::{DesiredPlacement, TargetState},
     },
     blocking,
+    connection::reason::{Reason, not_saved},
     files::{remote::PAUSES, status::SaveStatus, store::marker::Marker},
     model::AgentState,
     process::shims::Shims,
-    reason::{Reason, not_saved},
 };
 
 /// The interval between checks for changes, and so between the saves of a program that keeps writing.

@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::reason::not_saved;
+use crate::connection::reason::not_saved;
 
 /// The longest wait for a save. An election and a new session fit in.
 const HOLD: Duration = Duration::from_secs(20);
