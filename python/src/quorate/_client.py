@@ -337,8 +337,8 @@ class Client(Sender):
         """
         if isinstance(namespaces, str):
             raise TypeError('`namespaces` is a list of names, such as ["shop"]')
-        body = {"name": name, "role": role, "expires_in_seconds": expires_in_seconds, "namespaces": list(namespaces), "logs": logs}
-        return dict(self.api("POST", "tokens", body))
+        scope = {"namespaces": list(namespaces), "logs": logs}
+        return dict(self.api("POST", "tokens", {"name": name, "role": role, "expires_in_seconds": expires_in_seconds, **scope}))
 
     def revoke_token(self, name: str) -> None:
         """Revokes an API token, by name or id."""
