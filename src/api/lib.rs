@@ -51,7 +51,6 @@ mod hub;
 mod liveness;
 mod migrations;
 mod openapi;
-mod released;
 mod request;
 mod streams;
 pub mod views;

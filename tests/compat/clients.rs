@@ -1,7 +1,6 @@
-//! Clients and managers of different releases: this client with newer managers, and released clients with this manager.
+//! This client with newer managers, whose responses have unknown fields and values.
 
 mod newer;
-mod released;
 
 use std::{fs, process::Output};
 
@@ -11,7 +10,7 @@ use tokio::process::Command;
 
 use crate::support::Cluster;
 
-/// A spec that uses features which `0d13ebb` did not have. No container matches it, so it never runs.
+/// A spec with nested objects, lists and enums. No container matches it, so it never runs.
 fn spec(name: &str) -> Value {
     json!({
         "name": name, "command": "sleep", "args": ["9"], "constraints": "nowhere", "replicas": 2, "kind": "job",
@@ -23,12 +22,6 @@ fn spec(name: &str) -> Value {
 async fn deploy(cluster: &Cluster, spec: Value) {
     let spec: AgentSpec = serde_json::from_value(spec).unwrap();
     cluster.client_of_all().deploy_agent(&spec).await.unwrap();
-}
-
-/// The full answer to a `GET`.
-async fn get(cluster: &Cluster, path: &str) -> Value {
-    let answer = cluster.client_of_all().get(&format!("/api/v1/{path}")).await;
-    serde_json::from_slice(&answer.unwrap().body).unwrap()
 }
 
 fn token(cluster: &Cluster) -> String {

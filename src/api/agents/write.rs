@@ -9,7 +9,6 @@ use axum::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, de::IgnoredAny};
-use serde_json::json;
 
 use super::{images::with_digest, read::explanation};
 use crate::{
@@ -20,7 +19,6 @@ use crate::{
     model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
     openapi::parameters::{Expecting, Keyed, Tried},
     plan,
-    released::Release,
     request::{
         context::RequestContext,
         names::fresh_id,
@@ -28,7 +26,6 @@ use crate::{
         read::View,
         resource::{self, Named, Resource},
     },
-    state,
     task::run_blocking,
 };
 
@@ -88,19 +85,7 @@ pub(crate) async fn deploy(State(app): State<App>, request: Request) -> Result<R
     ))]
 pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut change = Change::admit(app, request).await?;
-    let (mut spec, body) = change.spec().await?;
-    if let Some(release) = Release::of_call(&change.call) {
-        let name: Name = change.call.name_in(Agent::AT)?;
-        let scope = &change.call.caller.scope;
-        let current = |state: &state::State| Some(json!(state.find_agent_in(scope, &name)?.spec));
-        if let Some(whole) = release
-            .complete(&change.app, "AgentSpec", &body, &current)
-            .await?
-        {
-            spec = Arc::new(body::parse(&whole)?);
-            spec.check()?;
-        }
-    }
+    let (spec, body) = change.spec().await?;
     let spec = change.with_digest(spec).await?;
     change.make(&body, edit(AgentEdit::Update(spec))).await
 }

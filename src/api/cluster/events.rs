@@ -18,7 +18,6 @@ use crate::{
     },
     model::{Event, EventId, EventType, Name, ObjectKind, Scope, Subject, Tables, text::without_output},
     openapi::parameters::{EventSearch, Fresh, InNamespace, Kind, LastEvent, Paged},
-    released::Release,
     request::{
         read::View,
         watch::{self, Ended, Source, Watch},
@@ -62,8 +61,6 @@ struct EventFilter {
     object: Option<Object>,
     types: AnyOf<EventType>,
     text: TextFilter,
-    /// A released client gets only the events that it understands.
-    release: Option<Release>,
 }
 
 /// A kind of object that can be the subject of an event.
@@ -101,7 +98,6 @@ impl EventFilter {
             }),
             types: AnyOf::of(params, "event")?,
             text: TextFilter::of(params)?,
-            release: None,
         })
     }
 
@@ -113,7 +109,6 @@ impl EventFilter {
             && self.object.as_ref().is_none_or(meant)
             && self.types.accepts(&event.what)
             && (self.text.is_empty() || self.has_text(event))
-            && self.release.is_none_or(|release| release.understands(event))
     }
 
     /// Searches the reason as it is returned, so that a match reveals nothing about hidden output.
@@ -164,10 +159,7 @@ fn subject(id: &str) -> Option<Subject> {
 pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let call = app.admit_scoped(request, Action::Read).await?;
     let params = call.params(ASKED)?;
-    let wanted = EventFilter {
-        release: Release::of_call(&call),
-        ..EventFilter::of(&params)?
-    };
+    let wanted = EventFilter::of(&params)?;
     let after: Option<EventId> = params.parse("after", "an event's id or a revision")?;
     let last = watch::last_event(call.headers())?;
     if !params.flag("watch")? {

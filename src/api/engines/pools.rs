@@ -7,16 +7,14 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
-use serde_json::json;
 
 use crate::{
     App, Routes,
     api_types::{Changed, Created, HIDDEN, List, PoolState, PoolView, mark_admin_advice},
     command::{Command, Outcome, PoolCommand},
-    http::{Problem, body},
+    http::Problem,
     model::{HostInfo, Name, ObjectKind, Pool, PoolId, PoolSpec, Revision, Scope},
     openapi::parameters::{Expecting, Fresh, Keyed, Paged, UnlessKnown},
-    released::Release,
     request::resource::{self, Named, Resource},
     security::Action,
     state, views,
@@ -199,13 +197,7 @@ pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Resp
 pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Pool::WRITE).await?;
     let (name, condition) = resource::to_change::<Pool>(&call)?;
-    let (mut spec, body) = call.json::<Arc<PoolSpec>>().await?;
-    if let Some(release) = Release::of_call(&call) {
-        let current = |state: &state::State| Some(json!(state.find_pool(&name)?.spec));
-        if let Some(whole) = release.complete(&app, "PoolSpec", &body, &current).await? {
-            spec = body::parse(&whole)?;
-        }
-    }
+    let (spec, body) = call.json::<Arc<PoolSpec>>().await?;
     spec.check()?;
     let update = |id| Command::Pool(PoolCommand::Update { id, spec, condition });
     resource::changed::<Pool>(&app, call.origin(&body)?, &name, StatusCode::OK, update).await

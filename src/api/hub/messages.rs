@@ -8,7 +8,6 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use crate::{
@@ -17,21 +16,19 @@ use crate::{
     cluster::activity::LongPoll,
     command::{Command, HubCommand, Outcome},
     http::{
-        Code, Problem, body,
+        Code, Problem,
         messages::{HubVerb, MAX_BODY_BYTES, advise_on_size},
     },
     model::{
         Name,
         hub::{
-            AcceptedMessages, HubCall, HubCaller, MAX_SUBSCRIPTIONS, MailboxId, MessageNumbers, MessageView,
+            AcceptedMessages, HubCall, HubCaller, MAX_SUBSCRIPTIONS, MessageNumbers, MessageView,
             NackRequest, NewMessage, NewMessages, ReceiveRequest, ReceivedMessages, SendAck, SettledMessages,
         },
     },
     openapi::parameters::{Keyed, OfInbox, ReplyWithin},
-    released::Release,
     request::context::RequestContext,
     security::Action,
-    state,
 };
 
 const INBOXES: &str = "/api/v1/hub/inboxes/";
@@ -194,22 +191,7 @@ pub(super) async fn put_inbox(State(app): State<App>, request: Request) -> Resul
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let name: Name = call.name_in(INBOXES)?;
     call.params(&[])?;
-    let (mut asked, body) = call.json_or_default::<InboxRequest>().await?;
-    if let Some(release) = Release::of_call(&call) {
-        let is_own = call.caller.scope.covers(&name);
-        let current = |state: &state::State| {
-            let inbox = state
-                .mailbox(&MailboxId::Inbox(name.clone()))
-                .filter(|_| is_own)?;
-            Some(json!(InboxRequest {
-                subscribe: inbox.subscriptions().cloned().collect(),
-                mailbox: inbox.policy,
-            }))
-        };
-        if let Some(whole) = release.complete(&app, "InboxRequest", &body, &current).await? {
-            asked = body::parse(&whole)?;
-        }
-    }
+    let (asked, body) = call.json_or_default::<InboxRequest>().await?;
     let InboxRequest {
         subscribe,
         mailbox: policy,

@@ -5,16 +5,14 @@ use axum::{
     http::StatusCode,
     response::Response,
 };
-use serde_json::json;
 
 use crate::{
     App, Routes,
     api_types::{Changed, LivenessView, LivenessWindows},
     command::{ClusterCommand, Command},
-    http::{Code, Problem, body, precondition},
+    http::{Code, Problem, precondition},
     model::LivenessTimeouts,
     openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
-    released::Release,
     request::freshness::READ,
     security::Action,
     state,
@@ -63,12 +61,6 @@ pub(crate) async fn set(State(app): State<App>, request: Request) -> Result<Resp
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
     let (mut asked, body) = call.json::<LivenessWindows>().await?;
-    if let Some(release) = Release::of_call(&call) {
-        let current = |state: &state::State| Some(json!(LivenessView::from(state.liveness()).windows));
-        if let Some(whole) = release.complete(&app, "LivenessWindows", &body, &current).await? {
-            asked = body::parse(&whole)?;
-        }
-    }
     let origin = call.origin(&body)?;
     if asked.breaker_hold.is_none() {
         asked.breaker_hold = Some(app.consensus().read().await?.liveness().windows.mass.hold);

@@ -119,7 +119,6 @@ impl Quotas {
             permit,
             handshakes: self.handshakes.clone(),
             share: OnceLock::new(),
-            alpn: OnceLock::new(),
         })))
     }
 
@@ -183,8 +182,6 @@ struct Visit {
     handshakes: Arc<Handshakes>,
     /// What it takes of its caller's connections, once that one is known.
     share: OnceLock<QuotaPermit>,
-    /// Whether the TLS handshake agreed on an ALPN protocol.
-    alpn: OnceLock<bool>,
 }
 
 impl Visitor {
@@ -203,11 +200,6 @@ impl Visitor {
             permit.end();
         }
     }
-
-    /// Whether the client offered an ALPN protocol; `None` without TLS.
-    pub fn used_alpn(&self) -> Option<bool> {
-        self.0.alpn.get().copied()
-    }
 }
 
 impl ConnectionGuard for Visitor {
@@ -216,14 +208,10 @@ impl ConnectionGuard for Visitor {
         acceptor: &TlsAcceptor,
         stream: TcpStream,
     ) -> io::Result<TlsStream<TcpStream>> {
-        let secured = match &self.0.permit {
-            Some(permit) => self.0.handshakes.accept(permit, acceptor, stream).await?,
-            None => acceptor.accept(stream).await?,
-        };
-        self.0
-            .alpn
-            .get_or_init(|| secured.get_ref().1.alpn_protocol().is_some());
-        Ok(secured)
+        match &self.0.permit {
+            Some(permit) => self.0.handshakes.accept(permit, acceptor, stream).await,
+            None => acceptor.accept(stream).await,
+        }
     }
 
     async fn stay(&self, connection: impl Future<Output = ()> + Send) {

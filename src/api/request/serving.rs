@@ -27,9 +27,7 @@ use crate::{
         workers::Workers,
     },
     oidc::Verifier,
-    openapi,
-    released::Release,
-    routes,
+    openapi, routes,
 };
 
 /// Serves the API until `shutdown`, and returns once the requests under way have ended, or were cut
@@ -107,8 +105,7 @@ fn is_light(request: &Request) -> bool {
 impl Api {
     async fn dispatch(&self, request: Request) -> Response {
         let is_light = is_light(&request);
-        let handler: BoxFuture<'static, Response> =
-            Box::pin(Self::routed(self.app.clone(), self.router.clone(), request));
+        let handler: BoxFuture<'static, Response> = Box::pin(Self::routed(self.router.clone(), request));
         if is_light {
             handler.await
         } else {
@@ -116,20 +113,11 @@ impl Api {
         }
     }
 
-    /// The router's response, in a form that the client can parse.
-    async fn routed(app: App, router: Router, mut request: Request) -> Response {
-        let mut released = None;
-        if let Some(release) = Release::of(&request) {
-            request.extensions_mut().insert(release);
-            released = Some((release, request.method().clone(), request.uri().clone()));
-        }
+    async fn routed(router: Router, request: Request) -> Response {
         let span = tracing::debug_span!("request", method = %request.method(), path = request.uri().path());
         let response = http::routed(&router, request).instrument(span.clone()).await;
         tracing::debug!(parent: &span, status = response.status().as_u16(), "answered a request");
-        match released {
-            Some((release, method, uri)) => release.adapt(&app, &method, uri.path(), response).await,
-            None => response,
-        }
+        response
     }
 }
 

@@ -184,7 +184,7 @@ impl<'de> Lenient<'de> {
         if let Some(known) = variants.iter().find(|known| **known == word) {
             return Ok(StrDeserializer::new(known));
         }
-        let other = stand_in(kind, &word, variants).ok_or_else(|| Error::unknown_variant(&word, &[]))?;
+        let other = stand_in(kind, variants).ok_or_else(|| Error::unknown_variant(&word, &[]))?;
         self.hidden.note(self.raw, Some(other));
         Ok(StrDeserializer::new(other))
     }

@@ -2,24 +2,9 @@
 //!
 //! Such a reader works on a reduced document: unknown fields are removed, and each unknown enum value is replaced by
 //! a [`stand_in`]. When it writes an edited copy back, [`restore`] adds what was removed. The client does both with
-//! answers of a newer manager, and the manager does both on behalf of an older client.
+//! the responses of a newer manager.
 
 use serde_json::Value;
-
-/// Values that an older value describes well enough: the enum, the value and its equivalent.
-const EQUIVALENTS: &[(&str, &str, &str)] = &[
-    ("AgentState", "crash_loop", "failed"),
-    ("AgentState", "paused", "stopped"),
-    ("AgentState", "unschedulable", "pending"),
-    ("ContainerState", "stopped", "lost"),
-    ("DeadReason", "payload_lost", "attempts"),
-    ("Desired", "paused", "stopped"),
-    ("EventType", "crash_loop", "failed"),
-    ("EventType", "paused", "stopped"),
-    ("EventType", "unschedulable", "pending"),
-    ("MessageKind", "timer", "message"),
-    ("Role", "caller", "agent"),
-];
 
 /// The value that claims the least, for enums where that is not the first one.
 const NEUTRAL: &[(&str, &str)] = &[
@@ -30,23 +15,12 @@ const NEUTRAL: &[(&str, &str)] = &[
     ("Role", "viewer"),
 ];
 
-/// The value among `known` that has about the same meaning as `value` of the enum `kind`, if there is one.
-pub fn equivalent(kind: &str, value: &str, known: &[&'static str]) -> Option<&'static str> {
-    EQUIVALENTS
-        .iter()
-        .filter(|(of, newer, _)| (*of, *newer) == (kind, value))
-        .map(|(_, _, older)| *older)
-        .find(|older| known.contains(older))
-}
-
-/// The value among `known` that replaces an unknown `value` of the enum `kind`; `None` only if `known` is empty.
-pub fn stand_in(kind: &str, value: &str, known: &[&'static str]) -> Option<&'static str> {
+/// The value among `known` that replaces an unknown value of the enum `kind`; `None` only if `known` is empty.
+pub fn stand_in(kind: &str, known: &[&'static str]) -> Option<&'static str> {
     let neutral = NEUTRAL
         .iter()
         .find(|(of, neutral)| *of == kind && known.contains(neutral));
-    equivalent(kind, value, known)
-        .or(neutral.map(|(_, neutral)| *neutral))
-        .or(known.first().copied())
+    neutral.map(|(_, neutral)| *neutral).or(known.first().copied())
 }
 
 /// How to interpret a stand-in in an edited document.
