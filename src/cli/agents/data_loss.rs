@@ -5,8 +5,7 @@
 //! It runs `find` beside each replica, and looks for files that were written after the copy was made. That is a check at one
 //! moment: it protects neither later writes nor data in a container that fails.
 //!
-//! A terminal is asked. A script gets a warning, because one that works with version 0.2 must keep working. It fails only if the
-//! files are clearly data, and the agent uses a feature that version 0.2 lacks.
+//! A terminal is asked. A script fails if the files are clearly data, and otherwise gets a warning.
 
 use std::{path::Path, time::Duration};
 
@@ -19,7 +18,6 @@ use crate::{
     args::confirm::{agreed, can_ask},
     client::{Client, ExecTarget},
     model::{AgentSpec, ExecOutput, Mount, MountKind, error_chain, text::escaped},
-    project::{compose::PROJECT_LABEL, infer::commands::LAUNCHER},
 };
 
 /// How long one replica is searched, and how many are searched at a time.
@@ -60,8 +58,6 @@ pub struct DiscardArgs {
 pub(crate) struct Invocation<'a> {
     /// The single files of a Compose project in the agent's containers, which its spec does not list.
     pub copied_files: &'a [String],
-    /// Whether it is `apply` without `--ignore-unsupported`, for which version 0.2 rejects a service with volumes.
-    pub is_strict_apply: bool,
     /// Whether a terminal is treated as a script.
     pub yes: bool,
     /// Whether the spec stays the same.
@@ -76,8 +72,8 @@ struct Search {
     command: Vec<String>,
     /// The paths that were mounted to be written to, so that any file in them is data.
     declared: Vec<String>,
-    /// Whether data fails a script.
-    stops_scripts: bool,
+    /// Whether even data only causes a warning, because the command has no `--discard-data`.
+    only_warns: bool,
     /// Whether it searches the copy of a bundle, where only a database fails a script.
     is_in_code: bool,
     /// How the user can keep such data.
@@ -119,14 +115,6 @@ fn find(script: &str, paths: &[&str], skipped: &str, kept: &[&str], test: &[&str
     words.into_iter().map(str::to_owned).collect()
 }
 
-/// Whether an agent that runs from a bundle keeps files, or is a server that `deploy` starts in a way that version 0.2 lacks.
-fn may_rely_on_writable_code(spec: &AgentSpec) -> bool {
-    let is_server = spec.expose.is_some() || !spec.ports.is_empty();
-    !spec.kept_files().is_empty()
-        || spec.args.iter().any(|word| word.contains(LAUNCHER.0))
-        || is_server && spec.is_released()
-}
-
 impl Search {
     /// The searches for what is lost if `next`, or an unknown spec, replaces `current`.
     fn all(current: &AgentSpec, next: Option<&AgentSpec>, invocation: Invocation<'_>) -> Vec<Self> {
@@ -136,7 +124,7 @@ impl Search {
             all.push(Self {
                 command: find(IN_CODE, &[], PACKAGES, &[], &[]),
                 declared: Vec::new(),
-                stops_scripts: may_rely_on_writable_code(current) && !invocation.is_restart,
+                only_warns: invocation.is_restart,
                 is_in_code: true,
                 remedy: match next.is_some_and(AgentSpec::keeps_files) {
                     true => "copy it into the project: it is not carried over from a runner before 0.4, or if files were kept earlier",
@@ -159,12 +147,11 @@ impl Search {
             copies.extend(invocation.copied_files.iter().map(String::as_str));
             declared.extend_from_slice(invocation.copied_files);
         }
-        let is_service = current.labels.get(PROJECT_LABEL).is_some();
         if !copies.is_empty() {
             all.push(Self {
                 command: find(IN_PATHS, &copies, Mount::DISPOSABLE, &others, &[]),
                 declared,
-                stops_scripts: !is_service || invocation.is_strict_apply,
+                only_warns: false,
                 is_in_code: false,
                 remedy: "mount a named volume for such files",
             });
@@ -174,8 +161,7 @@ impl Search {
             all.push(Self {
                 command: find(IN_WORKING_DIR, &[], PACKAGES, &mounted, &databases),
                 declared: Vec::new(),
-                // Version 0.2 runs the `image` of a service that has `build` too.
-                stops_scripts: !is_service,
+                only_warns: false,
                 is_in_code: false,
                 remedy: "move the database to a directory that is a `VOLUME` of the Dockerfile",
             });
@@ -191,7 +177,7 @@ impl Search {
         let is_hidden = format!("{dir}/").replace("/.data/", "/").contains("/.")
             || name.starts_with('.') && (!is_database || name.starts_with(LANGCHAIN_CACHE));
         let is_declared = self.declared.iter().any(|dir| Path::new(path).starts_with(dir));
-        self.stops_scripts && (is_declared || !is_hidden && (is_database || is_stored))
+        !self.only_warns && (is_declared || !is_hidden && (is_database || is_stored))
     }
 
     /// The files that it finds in a replica, starting with those that fail a script.

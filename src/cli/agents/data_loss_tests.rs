@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use super::*;
+use crate::project::compose::PROJECT_LABEL;
 
 #[test]
 fn only_databases_uploads_and_declared_files_stop_a_script() {
     let search = Search {
         declared: vec!["/etc/app.json".into()],
-        stops_scripts: true,
         ..Search::default()
     };
     let scratch = "./http_cache.sqlite /app/.mypy_cache/a /app/__pycache__/a /app/logs/today /app/data/app.log.1 /app/nohup.out \
@@ -25,24 +25,23 @@ fn only_databases_uploads_and_declared_files_stop_a_script() {
 }
 
 #[test]
-fn what_the_last_release_could_update_does_not_stop_a_script() {
+fn a_database_stops_every_update_but_not_a_restart() {
     let code = json!({"code": "0".repeat(64), "writable": true});
     let container = json!({"project": "shop", "mounts": [{"kind": "empty", "target": "/app"}]});
     let service = json!({"image": "a", "container": container, "labels": {PROJECT_LABEL: "shop"}});
-    for (mut fields, is_strict_apply, expected) in [
-        (json!({"bundles": code, "args": ["main.py"]}), true, false),
-        (json!({"bundles": code, "args": [LAUNCHER.0]}), false, true),
-        (service.clone(), false, false),
-        (service, true, true),
-        (json!({"image": "a", "container": container}), false, true),
+    for (mut fields, is_restart) in [
+        (json!({"bundles": code}), false),
+        (json!({"bundles": code}), true),
+        (service, false),
     ] {
-        (fields["name"], fields["command"]) = (json!("shop"), json!("python3"));
+        fields["name"] = json!("shop");
+        fields["command"] = json!("python3");
         let spec: AgentSpec = serde_json::from_value(fields.clone()).unwrap();
         let invocation = Invocation {
-            is_strict_apply,
+            is_restart,
             ..Invocation::default()
         };
         let searches = Search::all(&spec, None, invocation);
-        assert_eq!(searches[0].stops_scripts, expected, "{fields}");
+        assert_eq!(searches[0].is_stopped_by("/app/app.db"), !is_restart, "{fields}");
     }
 }

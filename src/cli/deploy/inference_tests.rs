@@ -303,18 +303,17 @@ fn the_hint_names_the_protocol_and_some_frameworks_get_affinity() {
 }
 
 #[test]
-fn the_commands_of_the_last_release_are_still_known() {
-    let earlier = |code, flags| {
-        let draft = plan_of(&[("app.py", code)], flags).unwrap().agents.remove(0).0;
-        draft.earlier.map(|earlier| line(&earlier.spec))
+fn a_working_directory_rules_out_the_launcher() {
+    let inferred = |code, flags| {
+        let flags = format!("shop --set working_dir=/srv{flags}");
+        line(&specs_of(&[("app.py", code)], &flags).unwrap()[0])
     };
-    assert_eq!(earlier("", "shop"), None);
-    assert_eq!(earlier(FLASK, "shop").unwrap(), "python3 app.py");
+    assert_eq!(inferred(FLASK, ""), "python3 app.py");
     assert_eq!(
-        earlier(FASTAPI, "shop").unwrap(),
+        inferred(FASTAPI, ""),
         "uvicorn app:app --host 0.0.0.0 --port 8000"
     );
-    assert!(earlier(FASTAPI, "shop --expose http").unwrap().contains("--uds"));
+    assert!(inferred(FASTAPI, " --expose http").contains("--uds"));
 }
 
 #[test]
@@ -407,12 +406,6 @@ fn agent_frameworks_start_with_their_own_servers() {
             *expected
         );
     }
-    let draft = plan_of(&[("app.py", CHAINLIT)], "shop")
-        .unwrap()
-        .agents
-        .remove(0)
-        .0;
-    assert_eq!(line(&draft.earlier.unwrap().spec), "python3 app.py");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Names the agents that a project deployed earlier and no longer declares. It never changes them.
 //!
-//! Agents that are deployed together share a label. Those of earlier releases lack it, and are recognised by their source, code
-//! and name.
+//! Agents that are deployed together share a label, by which they are found.
 
 use std::sync::Arc;
 
@@ -10,11 +9,11 @@ use crate::{
     CliError,
     agents::find,
     client::{Client, ClientError, Page},
-    model::{AgentKind, AgentSpec, Desired, Labels},
+    model::{AgentSpec, Desired, Labels},
     output::all_pages,
     project::{
         directory::Project,
-        drafts::{DEPLOYMENT_LABEL, Draft, SOURCE_LABEL, release::own_command},
+        drafts::{DEPLOYMENT_LABEL, Draft},
     },
 };
 
@@ -37,9 +36,8 @@ struct Declared {
     names: Vec<String>,
     /// Whether they are the entries of `agents`.
     is_list: bool,
-    /// The specs of those that exist, and of all their generations.
+    /// The specs of those that exist.
     current: Vec<Arc<AgentSpec>>,
-    history: Vec<Arc<AgentSpec>>,
 }
 
 fn group(spec: &AgentSpec) -> Option<&str> {
@@ -51,11 +49,6 @@ fn has_same_code(one: &AgentSpec, other: &AgentSpec) -> bool {
         (Some(one), Some(other)) => one.code == other.code,
         _ => one.image_upload.is_some() && one.image_digest == other.image_digest,
     }
-}
-
-/// Whether a name has the form `MAIN-TYPE`.
-fn extends(name: &str, main: &str) -> bool {
-    name.strip_prefix(main).is_some_and(|rest| rest.starts_with('-'))
 }
 
 impl Declared {
@@ -83,18 +76,10 @@ impl Declared {
         }
     }
 
-    /// Reads the history, and returns the undeclared agents that may come from a project.
-    async fn read_others(&mut self, client: &Client) -> Result<Vec<Arc<AgentSpec>>, ClientError> {
-        for own in &self.current {
-            let generations = client.agent_history(&own.name).await?.items;
-            self.history.extend(generations.into_iter().map(|one| one.spec));
-        }
-        let has_source = self
-            .history
-            .iter()
-            .all(|own| own.labels.get(SOURCE_LABEL).is_some());
+    /// The undeclared agents that come from any project.
+    async fn read_others(&self, client: &Client) -> Result<Vec<Arc<AgentSpec>>, ClientError> {
         let page = Page {
-            selector: has_source.then(|| SOURCE_LABEL.to_owned()),
+            selector: Some(DEPLOYMENT_LABEL.to_owned()),
             ..Page::default()
         };
         let mut all = all_pages(page, async |page: &Page| client.agents(page).await)
@@ -104,55 +89,16 @@ impl Declared {
         Ok(all.into_iter().map(|agent| agent.spec).collect())
     }
 
-    /// Whether an agent without the label was deployed with the declared ones. In doubt, it was not.
-    fn resembles(&self, spec: &AgentSpec, others: &[Arc<AgentSpec>]) -> bool {
-        let has_source = |other: &AgentSpec| other.labels.get(SOURCE_LABEL) == spec.labels.get(SOURCE_LABEL);
-        let is_release = spec.kind == AgentKind::Job && spec.name.ends_with("-release");
-        if is_release
-            || !self
-                .history
-                .iter()
-                .any(|own| has_source(own) && has_same_code(own, spec))
-        {
-            return false;
-        }
-        let runs_like = |other: &AgentSpec, name: &str| {
-            self.history
-                .iter()
-                .any(|own| own.name.as_str() == name && own_command(own) == own_command(other))
-        };
-        if self.is_list {
-            // If every entry has a twin, the list is also deployed under other names.
-            return !self.current.iter().all(|own| {
-                others
-                    .iter()
-                    .any(|other| has_source(other) && runs_like(other, own.name.as_str()))
-            });
-        }
-        // `shop-staging` and `shop-staging-clock` are not processes of `shop` if the former is a main agent.
-        let is_main = |other: &AgentSpec| {
-            let serves = other.expose.is_some() || !other.ports.is_empty();
-            serves || other.kind == AgentKind::Job || runs_like(other, self.main())
-        };
-        let has_other_main = others.iter().any(|other| {
-            extends(&other.name, self.main()) && extends(&spec.name, &other.name) && is_main(other)
-        });
-        extends(&spec.name, self.main()) && !is_main(spec) && !has_other_main
-    }
-
-    fn warning(&self, spec: &AgentSpec, others: &[Arc<AgentSpec>]) -> Option<String> {
-        let is_own =
-            |value: &str| self.has(value) || self.current.iter().any(|own| group(own) == Some(value));
-        let verb = match group(spec) {
-            Some(value) if is_own(value) => "comes",
-            None if self.resembles(spec, others) => "seems to come",
-            _ => return None,
-        };
+    fn warning(&self, spec: &AgentSpec) -> Option<String> {
+        let value = group(spec)?;
+        let is_own = self.has(value) || self.current.iter().any(|own| group(own) == Some(value));
         let name = &spec.name;
-        Some(format!(
-            "agent {name} {verb} from this project, which no longer declares it, so it keeps its old code; to remove it \
-             with its data, run `quorate agent rm {name}`"
-        ))
+        is_own.then(|| {
+            format!(
+                "agent {name} comes from this project, which no longer declares it, so it keeps its old code; to remove it \
+                 with its data, run `quorate agent rm {name}`"
+            )
+        })
     }
 }
 
@@ -201,7 +147,7 @@ impl Deployment<'_> {
         let others = self.lookup(declared.read_others(client)).await;
         let mut others = others.ok().flatten().unwrap_or_default();
         others.retain(|other| prefix.name(&other.name) == other.name.as_str());
-        let warnings = others.iter().filter_map(|other| declared.warning(other, &others));
+        let warnings = others.iter().filter_map(|other| declared.warning(other));
         Ok(Leftovers(warnings.collect()))
     }
 }
@@ -217,39 +163,21 @@ mod tests {
         serde_json::from_value(fields).unwrap()
     }
 
-    fn shop(is_list: bool) -> Declared {
-        let current = vec![Arc::new(spec("shop", "serve", "a"))];
+    fn shop() -> Declared {
         Declared {
             names: vec!["shop".into()],
-            is_list,
-            history: current.clone(),
-            current,
+            is_list: false,
+            current: vec![Arc::new(spec("shop", "serve", "a"))],
         }
     }
 
     #[test]
-    fn leftovers_of_earlier_releases_are_told_from_other_deployments() {
-        let all = [
-            spec("shop-clock", "tick", "a"),
-            spec("mailer", "mail", "a"),
-            spec("shop-blog", "blog", "b"),
-            spec("shop-staging", "serve", "a"),
-            spec("shop-staging-clock", "tick", "a"),
-        ]
-        .map(Arc::new);
-        for (is_list, count, expected) in [
-            (false, 5, "shop-clock"),
-            (true, 3, "shop-clock mailer"),
-            (true, 5, ""),
-        ] {
-            let (declared, others) = (shop(is_list), &all[..count]);
-            let named = others
-                .iter()
-                .filter(|one| declared.warning(one, others).is_some());
-            assert_eq!(
-                Vec::from_iter(named.map(|one| one.name.as_str())).join(" "),
-                expected
-            );
+    fn only_an_agent_with_the_label_of_the_project_is_a_leftover() {
+        for (label, expected) in [(Some("shop"), true), (Some("shop-staging"), false), (None, false)] {
+            let mut other = spec("shop-clock", "tick", "a");
+            let pairs = label.map(|value| (DEPLOYMENT_LABEL.to_owned(), value.to_owned()));
+            other.labels = Labels::new(pairs.into_iter().collect()).unwrap();
+            assert_eq!(shop().warning(&other).is_some(), expected, "{label:?}");
         }
     }
 
@@ -257,7 +185,7 @@ mod tests {
     fn an_agent_gets_the_label_only_with_new_code() {
         for (code, expected) in [("a", None), ("b", Some("shop"))] {
             let mut next = spec("shop", "serve", code);
-            shop(false).label(&mut next);
+            shop().label(&mut next);
             assert_eq!(group(&next), expected);
         }
     }

@@ -96,9 +96,6 @@ pub struct DeployArgs {
     /// Save the flags of this deployment in quorate.toml, once it has succeeded
     #[arg(long, conflicts_with_all = ["dry_run", "watch"])]
     save: bool,
-    /// Switch an agent from the command that an earlier version inferred to the one that is inferred now
-    #[arg(long)]
-    infer_again: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -244,9 +241,8 @@ impl Deployment<'_> {
             options: self.args.options(),
             source: Some(source),
         };
-        let mut drafts = specs::drafts(project, sources, python.as_ref(), &overrides)?;
-        for draft in &mut drafts {
-            self.keep_earlier_command(draft).await?;
+        let drafts = specs::drafts(project, sources, python.as_ref(), &overrides)?;
+        for draft in &drafts {
             self.check_command(draft).await?;
             notices::about_inference(draft);
             for warning in notices::missing_settings(sources, draft, project.built_script) {

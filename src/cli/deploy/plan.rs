@@ -7,7 +7,6 @@ use crate::{
         data_loss::{Invocation, warn_of_separate_files},
         find,
     },
-    model::text::escaped,
     project::drafts::Draft,
 };
 
@@ -22,27 +21,6 @@ impl Deployment<'_> {
             true => Ok(()),
             false => Err(CliError::usage(format!("cannot infer the command: {why}"), next)),
         }
-    }
-
-    /// An agent keeps the command that an earlier version inferred for it, because it may rely on that.
-    pub(super) async fn keep_earlier_command(&self, draft: &mut Draft) -> Result<(), CliError> {
-        let Some(earlier) = draft.earlier.take().filter(|_| !self.args.infer_again) else {
-            return Ok(());
-        };
-        let agent = self.lookup(find(&self.context.client, &draft.spec.name)).await?;
-        if agent
-            .flatten()
-            .is_some_and(|agent| agent.spec.bundles.is_some() && earlier.runs(&agent.spec))
-        {
-            let now = draft.inferred.iter().find(|(field, _)| *field == "command");
-            eprintln!(
-                "agent {} keeps its command; a new agent would run `{}`, and --infer-again switches to that",
-                draft.spec.name,
-                escaped(now.map_or("", |(_, line)| line.as_str()))
-            );
-            *draft = *earlier;
-        }
-        Ok(())
     }
 
     /// Prints what changes, and asks a terminal if that may be a mistake or would delete data. Returns whether any agent gets a

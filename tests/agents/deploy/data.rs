@@ -88,25 +88,30 @@ async fn an_update_does_not_delete_a_database_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_for_the_last_release_is_only_warned() {
+async fn a_script_is_only_warned_of_other_files_and_by_a_restart() {
     let stage = Stage::with_processes(&["a"]).await;
-    // This also runs in read-only code.
-    Project::new(&stage, "shop").write("run.sh", "echo a >> app.db; exec sleep 1000");
-    let said = deploy(&stage, "shop --keep-files=false").await.1;
+    Project::new(&stage, "shop").write("run.sh", "echo a >> $FILE; exec sleep 1000");
+    let said = deploy(&stage, "shop --keep-files=false --env FILE=notes").await.1;
     assert!(said.contains("--keep-files keeps them"), "{said}");
-    assert!(!on_terminal(&stage, "deploy shop --env A=1", "n\n").await);
-    for line in [
-        "deploy shop --env A=1",
-        "agent update shop --env A=2 --wait",
-        "agent restart shop --wait",
-        "agent rollback shop",
+    assert!(!on_terminal(&stage, "deploy shop --env FILE=draft", "n\n").await);
+    for (line, file) in [
+        ("deploy shop --env FILE=draft", "notes"),
+        ("agent rollback shop --wait", "draft"),
+        ("agent update shop --env FILE=app.db --wait", "notes"),
+        ("agent restart shop --wait", "app.db"),
     ] {
         let output = stage.fed(line, b"").await;
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.success() && said.contains("shop/1 has written: ./app.db;"),
+            output.status.success() && said.contains(&format!("shop/1 has written: ./{file};")),
             "{line}: {said}"
         );
+    }
+    for line in [
+        "deploy shop --env FILE=notes",
+        "agent deploy --name shop -- sleep 1000",
+    ] {
+        stage.fails(line, 1, "shop/1 has written: ./app.db\n").await;
     }
 }
 

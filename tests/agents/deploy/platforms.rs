@@ -143,20 +143,20 @@ time.sleep(1000)";
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_keeps_the_command_that_the_last_release_inferred() {
+async fn a_new_procfile_replaces_the_inferred_command() {
     let stage = Stage::with_processes(&[]).await;
     let project = Project::new(&stage, "shop");
     project.says("one");
     stage.ok("deploy shop --no-wait").await;
     project.write("Procfile", "worker: sleep 1000");
     let command = async || stage.client.agent("shop").await.unwrap().spec.command.clone();
-    let (_, said) = deploy(&stage, "shop --no-wait").await;
-    assert!(said.contains("would run `sleep 1000`"), "{said}");
     assert_eq!(command().await, "sh");
-    for line in ["deploy shop --no-wait --infer-again", "deploy shop --no-wait"] {
-        stage.ok(line).await;
-        assert_eq!(command().await, "sleep");
-    }
+    let (_, said) = deploy(&stage, "shop --no-wait").await;
+    assert!(
+        said.contains(r#"~ command: "sh run.sh" -> "sleep 1000""#),
+        "{said}"
+    );
+    assert_eq!(command().await, "sleep");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,7 +173,7 @@ async fn a_database_that_the_release_command_creates_beside_the_code_reaches_the
     prints(&stage, "shop", "migrated").await;
     assert_eq!(deploy(&stage, "shop --env MODE=fast").await.0["changed"], false);
 
-    let (_, said) = deploy(&stage, "shop --env DB=/dev/null").await;
+    let (_, said) = deploy(&stage, "shop --env DB=/dev/null --discard-data").await;
     assert!(!said.contains("loses the data"), "{said}");
     assert_eq!(stage.running("shop").await.spec.args, ["run.sh"]);
 }

@@ -376,7 +376,6 @@ impl Apply {
             {
                 let invocation = Invocation {
                     copied_files,
-                    is_strict_apply: !self.files.compose.ignore_unsupported,
                     ..Invocation::default()
                 };
                 found.check_data(client, self.discard, invocation).await?;

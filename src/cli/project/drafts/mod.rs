@@ -43,8 +43,6 @@ pub(crate) struct Draft {
     pub commands: Option<Commands>,
     /// The secrets that get a random value unless they exist.
     pub generated: Vec<Name>,
-    /// The same agent with the command that version 0.2 infers, if that is another one.
-    pub earlier: Option<Box<Draft>>,
 }
 
 pub(crate) fn command_line(words: &[String]) -> String {
@@ -81,7 +79,6 @@ impl Draft {
             inferred: vec![("process", format!("{name}: {}", command_line(&command.words)))],
             commands: None,
             generated: Vec::new(),
-            earlier: None,
         };
         draft.spec.env.remove("PORT");
         // It has no state directory, which may be all that the main process saves.

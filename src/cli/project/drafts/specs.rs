@@ -192,27 +192,23 @@ impl Assembly<'_> {
         if self.given("command").is_some() {
             return self.assemble(None);
         }
-        let earlier = self.sources.find_program();
-        let earlier = earlier.map(|found| found.map(|program| self.command_of(program)));
-        let has_image = self.given("image").is_some();
         let wishes = Wishes {
             protocol: self.protocol(),
             is_job: self.given("kind") == Some(&json!("job")),
             processes,
         };
         // The paths in a Procfile and that of the launcher are relative to the code's directory.
-        let (found, earlier) = match self.given("working_dir") {
-            Some(_) => (earlier?, None),
-            None => (commands::find(self.sources, &wishes)?, earlier.ok()),
+        let found = match self.given("working_dir") {
+            Some(_) => self
+                .sources
+                .find_program()?
+                .map(|program| self.command_of(program)),
+            None => commands::find(self.sources, &wishes)?,
         };
-        if found.is_none() && !has_image {
+        if found.is_none() && self.given("image").is_none() {
             return Err(no_program());
         }
-        let mut draft = self.assemble(found)?;
-        let earlier = earlier.filter(|earlier| earlier.is_some() || has_image);
-        let earlier = earlier.and_then(|earlier| self.assemble(earlier).ok());
-        draft.earlier = earlier.filter(|earlier| !earlier.runs(&draft.spec)).map(Box::new);
-        Ok(draft)
+        self.assemble(found)
     }
 
     fn command_of(&self, program: Program) -> Commands {
@@ -276,7 +272,6 @@ impl Assembly<'_> {
             inferred,
             commands,
             generated: Vec::new(),
-            earlier: None,
         };
         draft.spec.args.splice(..0, words.into_iter().skip(1));
         for (name, value) in draft.commands.iter().flat_map(|all| &all.env) {

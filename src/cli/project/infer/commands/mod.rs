@@ -174,7 +174,7 @@ fn without_procfile(sources: &Sources<'_>, wishes: &Wishes<'_>) -> Result<Option
         Ok(Some(Program::Command(words))) if words[0] == "python3" => words.get(1).cloned(),
         _ => None,
     };
-    // These servers replace only a script, which is a command that an existing agent keeps.
+    // These servers replace only a script.
     let is_open = script.is_some() || framework.is_ok() && !matches!(program, Ok(Some(_)));
     let may_serve = !wishes.is_job && !serves_itself;
     if is_open
