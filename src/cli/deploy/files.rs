@@ -14,7 +14,7 @@ use crate::{
     output::all_pages,
     project::{
         directory::Settings,
-        drafts::{Draft, databases, files},
+        drafts::{Draft, files},
         infer::Sources,
     },
 };
@@ -56,15 +56,14 @@ impl Deployment<'_> {
             .flatten();
         let current = agent.as_ref().map(|agent| &*agent.spec);
         let earlier = current.map_or(&[][..], AgentSpec::kept_files);
-        let mut listed = settings.keep_files.clone().unwrap_or_else(|| earlier.to_vec());
+        let listed = settings.keep_files.clone().unwrap_or_else(|| earlier.to_vec());
         let added = Vec::from_iter(listed.iter().filter(|file| !earlier.contains(file)));
         // Only `files` carries a newly listed file over from the running replica.
         let is_wanted = !added.is_empty()
             || current.is_none()
                 && settings.keep_files.is_none()
                 && spec.has_writable_code()
-                && files::is_default_for(spec)
-                && (spec.has_state_dir() || !files::uses_checkpoints(sources));
+                && files::is_default_for(spec);
         files::choose(spec, current, false);
         let is_supported = self.supports_files(spec).await?;
         files::choose(spec, current, is_wanted && is_supported);
@@ -83,22 +82,6 @@ impl Deployment<'_> {
                 );
             }
         }
-        let may_infer = spec.files.is_none()
-            && spec.has_writable_code()
-            && settings.keep_files.is_none()
-            && settings.agents.is_none();
-        if may_infer && (current.is_none() || !listed.is_empty()) {
-            for file in databases::find(sources, draft) {
-                if !listed.contains(&file) && listed.len() < databases::MAX_DATABASES {
-                    eprintln!(
-                        "inferred `keep_files`: {}; set it in quorate.toml if the program opens another path",
-                        escaped(&file)
-                    );
-                    listed.push(file);
-                }
-            }
-        }
-        let spec = &mut draft.spec;
         if let Some(bundles) = spec.bundles.as_mut().filter(|_| !listed.is_empty()) {
             bundles.kept_files = listed;
             // A state directory would take the place of the local API's checkpoint.

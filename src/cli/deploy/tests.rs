@@ -9,7 +9,6 @@ use super::*;
 use crate::{
     model::AgentSpec,
     project::{
-        drafts::databases,
         fixture::{assert_fails, project, tree},
         infer::commands,
     },
@@ -151,66 +150,6 @@ fn only_the_build_steps_that_were_replaced_are_left_out_of_the_warning() {
         ),
         ""
     );
-}
-
-#[test]
-fn databases_are_found_where_their_framework_puts_them() {
-    let django = "DATABASES = {'ENGINE': 'django.db.backends.sqlite3', 'NAME': BASE_DIR / 'db.sqlite3'}";
-    let (plain, flask) = (
-        "sqlite3.connect('./data/a.db')",
-        "SQLALCHEMY_DATABASE_URI = 'sqlite:///a.db'",
-    );
-    for (files, flags, expected) in [
-        (vec![("app.py", plain)], "", "data/a.db"),
-        (vec![("app.py", flask)], "", "instance/a.db"),
-        (
-            vec![("lib/a.js", "new SQLite(join(__dirname, 'a.sqlite'))")],
-            "",
-            "lib/a.sqlite",
-        ),
-        (
-            vec![
-                ("x/manage.py", ""),
-                ("x/y/settings.py", django),
-                ("x/db.sqlite3", ""),
-            ],
-            "",
-            "x/db.sqlite3",
-        ),
-        (vec![("app.py", plain), ("data/a.db", "reference")], "", ""),
-        (vec![("1%/a.js", "new SQLite(join(__dirname, 'a.db'))")], "", ""),
-        (
-            vec![
-                (
-                    "app.py",
-                    "sqlite3.connect('/data/a.db') or f'sqlite:///{name}.db'",
-                ),
-                ("tests/a.py", plain),
-            ],
-            "",
-            "",
-        ),
-        (vec![("app.py", plain), ("b.py", "import quorate")], "", ""),
-        (vec![("app.py", plain)], " --env DATABASE_URL=x", ""),
-        (vec![("app.py", plain)], " --replicas 2", ""),
-    ] {
-        let (tree, plan) = (
-            tree(&files),
-            plan_of(&files, &format!("shop{flags} -- run")).unwrap(),
-        );
-        let project = project(&tree, "shop").unwrap();
-        let (location, dir) = (&project.location, &project.location.root);
-        let listing = &project.code(dir).unwrap();
-        let found = databases::find(
-            &Sources {
-                location,
-                dir,
-                listing,
-            },
-            &plan.agents[0].0,
-        );
-        assert_eq!(found.join(" "), expected, "{files:?}{flags}");
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Files beside the code and in the home are kept, or else reported by the update that would delete them.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use super::{Project, deploy, platforms::on_terminal, prints};
 use crate::stage::Stage;
@@ -209,7 +209,7 @@ version = call('PUT', old + '?').getheader('ETag')
 codes = [call('PUT', old + end, If_Match=version).status for end in 'xxy']
 print(call('GET').read().decode(), *codes)
 time.sleep(1000)");
-    deploy(&stage, "bot").await;
+    deploy(&stage, "bot --keep-files=false").await;
     prints(&stage, "bot", "x 200 200 412").await;
     assert_eq!(stage.ok("agent checkpoint get bot").await, "x");
     deploy(&stage, "bot --keep-files").await;
@@ -259,4 +259,69 @@ async fn a_file_outlives_the_deploy_that_stops_excluding_it() {
     // The first generation's last save has it, wherever the second one starts.
     stage.ok("agent rollback bot --restore-data --wait").await;
     prints(&stage, "bot", "xx").await;
+}
+
+/// With `import quorate`, any word that contained "state" was taken for a use of checkpoints.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_word_in_a_comment_does_not_turn_off_kept_files() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    let project = Project::new(&stage, "shop");
+    let comment = "# Add an `import quorate` statement to send messages.";
+    project.write("main.py", &format!("{comment}\n{}", counter("'app.db'", "start")));
+    deploy(&stage, "shop").await;
+    prints(&stage, "shop", "start 1").await;
+    stage.ok("agent migrate shop").await;
+    let log = async || stage.ok("agent logs shop --replica 1").await;
+    let has_started = async || log().await.contains("start ");
+    stage.cluster.eventually("shop starts again", has_started).await;
+    assert!(log().await.contains("start 2"), "{}", log().await);
+}
+
+/// The number in the first line of an agent's log that starts with `words`.
+async fn number_after(stage: &Stage, logs: &str, words: &str) -> u32 {
+    let find = async || {
+        let output = stage.fed(logs, b"").await;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let rest = text.lines().find_map(|line| line.strip_prefix(words))?;
+        rest.split(' ').next()?.parse::<u32>().ok()
+    };
+    let is_found = async || find().await.is_some();
+    stage
+        .cluster
+        .eventually(&format!("`{logs}` has `{words}`"), is_found)
+        .await;
+    find().await.unwrap()
+}
+
+/// The program and the commands of "Save your own checkpoints" in the manual.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_with_its_own_checkpoints_resumes_with_and_without_kept_files() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    for (name, setting, keeps_files) in [("kept", "", true), ("plain", "checkpoint = {}", false)] {
+        let project = Project::new(&stage, name);
+        project.write("main.py", include_str!("../../../config/examples/tally/tally.py"));
+        project.write("quorate.toml", setting);
+        deploy(&stage, name).await;
+        assert_eq!(stage.running(name).await.spec.keeps_files(), keeps_files);
+        let logs = format!("agent logs {name} --replica 1");
+        let resumed = async || number_after(&stage, &logs, "resumed with ").await;
+        let agent = async |line: &str| stage.ok(&format!("agent {}", line.replace("NAME", name))).await;
+        assert_eq!(resumed().await, 0);
+
+        agent("migrate NAME").await;
+        let saved = number_after(&stage, &format!("{logs} --previous"), "saved ").await;
+        assert!(saved > 0);
+        assert_eq!(resumed().await, saved);
+
+        // A plain upload replaces the checkpoint in both cases.
+        let fill = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(\
+            'create table tally (at, container);' + 'insert into tally values (0, 0);' * 500)";
+        let mut python = Command::new("python3");
+        python.args(["-c", fill]).arg(project.0.join("other.db"));
+        assert!(python.status().unwrap().success());
+        agent("pause NAME --wait").await;
+        agent("checkpoint put NAME NAME/other.db").await;
+        agent("resume NAME --wait").await;
+        assert_eq!(resumed().await, 500);
+    }
 }

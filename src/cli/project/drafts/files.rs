@@ -1,40 +1,17 @@
 //! Decides whether an agent of a project keeps its files, and describes the result.
+//!
+//! Only settings decide. The source code of the program is never searched, because a wrong guess would lose data.
 
-use crate::{
-    model::{AgentKind, AgentSpec, FilesPolicy, Handover, Mount, MountKind, text::escaped},
-    project::infer::Sources,
-};
+use crate::model::{AgentKind, AgentSpec, FilesPolicy, Handover, Mount, MountKind, text::escaped};
 
 /// How long an agent that is alone in its project waits for its engine. A reboot fits in.
 const MOVE_AFTER_SECONDS: u32 = 300;
-
-/// The most files that are searched for a use of checkpoints.
-const MAX_SOURCES: usize = 2_000;
 
 /// Whether a new agent keeps its files without being asked. Replicas do not share files, so it must have only one at any time.
 pub(crate) fn is_default_for(spec: &AgentSpec) -> bool {
     (spec.kind, spec.replicas, spec.handover) == (AgentKind::Service, 1, Handover::Cold)
         && !spec.may_overlap()
         && spec.checkpoint.is_none_or(|policy| policy.directory)
-}
-
-/// Whether a program is written for the local API's checkpoints. They work with kept files too, but `quorate agent checkpoint` then
-/// handles archives, which would break its scripts.
-pub(crate) fn uses_checkpoints(sources: &Sources<'_>) -> bool {
-    let files = sources
-        .own_files()
-        .filter_map(|path| path.to_str())
-        .filter(|path| !path.ends_with(".md"));
-    let (mut has_package, mut has_state) = (false, false);
-    files
-        .take(MAX_SOURCES)
-        .filter_map(|path| sources.text(path))
-        .any(|code| {
-            let has = |signs: [&str; 2]| signs.iter().any(|sign| code.contains(sign));
-            has_package |= has(["import quorate", "from quorate"]);
-            has_state |= has(["state", "checkpoint"]);
-            has_package && has_state || has(["/v1/checkpoint", "QUORATE_CHECKPOINT"])
-        })
 }
 
 /// Sets `files` unless the project does: as the agent has it now, or else if it `is_wanted` or `sync` needs it. Exclusions come only

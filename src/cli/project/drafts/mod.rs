@@ -1,6 +1,5 @@
 //! The specs of a project's agents and of its release command, before they are sent to the cluster.
 
-pub(crate) mod databases;
 pub(crate) mod env_files;
 pub(crate) mod files;
 pub(crate) mod notices;
