@@ -388,6 +388,7 @@ fn routes() -> Routes {
     let routes = engines::discovery::routes(routes);
     let routes = agents::read::routes(routes);
     let routes = agents::write::routes(routes);
+    let routes = agents::dry_run::routes(routes);
     let routes = agents::emergency::routes(routes);
     let routes = agents::saves::routes(routes);
     let routes = bundles::routes(routes);

@@ -168,6 +168,24 @@ impl State {
         self.recount_bundle(to);
     }
 
+    /// Replaces a bundle that a scope could not deploy by an empty one. Only a dry run may call it, on its copy of the state.
+    ///
+    /// Another team's bundle is replaced too, so that it cannot be told from one that does not exist.
+    pub(crate) fn assume_uploaded(&mut self, scope: &Scope, id: BundleId) {
+        if self.shows_bundle(scope, id) && self.usable_bundle(id).is_some() {
+            return;
+        }
+        self.remove_bundle(id);
+        let empty = Bundle {
+            bytes: 0,
+            parts: Vec::new(),
+            version: self.revision,
+            touched_at: self.now,
+            deployed: false,
+        };
+        self.bundles.insert(id, Arc::new(empty));
+    }
+
     fn remove_bundle(&mut self, id: BundleId) {
         if let Some(bundle) = self.bundles.remove(&id) {
             bundle.parts.iter().for_each(|part| self.index.forget_blob(*part));

@@ -6,6 +6,7 @@ mod ahead;
 mod bundles;
 mod cli;
 mod configs;
+mod dry_run;
 mod engines;
 mod hub;
 mod input;

@@ -34,6 +34,10 @@ def goes_together(operation, body):
         return has_ascending_windows(body)
     if operation in ("agents.deploy", "agents.update"):
         return "command" in body or body.get("image") is not None
+    if operation == "agents.dry_run":
+        specs = [*body.get("agents", []), *filter(None, [body.get("release_job")])]
+        is_small = all(value["bytes"] <= 65536 for value in body.get("values", []))
+        return is_small and all(goes_together("agents.deploy", spec) for spec in specs)
     if operation in ("pools.create", "pools.update"):
         return bool(body["engines"]) and body.get("min", 0) <= body["max"]
     if operation in ("dead_letters.resend", "dead_letters.purge"):

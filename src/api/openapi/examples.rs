@@ -19,6 +19,10 @@ fn example(id: &str) -> Option<Value> {
     Some(match id {
         "agents.deploy" => web("hello"),
         "agents.update" => web("bonjour"),
+        "agents.dry_run" => json!({
+            "values": [{"kind": "config", "name": "motd", "bytes": 120}],
+            "agents": [web("hello")],
+        }),
         "agents.migrate" => json!({"replica": 1, "to": "box"}),
         "agents.scale" => json!({"replicas": 3}),
         "agents.restore" => json!({"to": "10m ago"}),

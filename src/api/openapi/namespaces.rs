@@ -6,7 +6,7 @@ use utoipa::openapi::{extensions::ExtensionsBuilder, path::Operation};
 const SCOPED: &str = "
     agents.delete agents.deploy agents.exec agents.explain agents.get agents.history agents.list agents.logs agents.migrate
     agents.pause agents.port_forward agents.proxy agents.restart agents.resume agents.rollback agents.scale agents.start
-    agents.stop agents.update agents.usage
+    agents.dry_run agents.stop agents.update agents.usage
     bundles.download bundles.get bundles.upload
     ca.get cluster.search cluster.status cluster.summary
     checkpoints.delete checkpoints.get checkpoints.list checkpoints.put

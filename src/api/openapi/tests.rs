@@ -155,8 +155,8 @@ fn every_change_has_a_name_for_the_audit() {
         .into_iter()
         .filter_map(|(place, operation)| {
             let id = operation["operationId"].as_str().unwrap();
-            // It sends bytes to a container and back, and changes nothing.
-            let changes = !place.starts_with("get ") && id != "containers.echo";
+            // An echo and a dry run change nothing.
+            let changes = !place.starts_with("get ") && !["containers.echo", "agents.dry_run"].contains(&id);
             // Each message names its sender, and there are too many for the audit.
             let is_message = place.contains("/hub/")
                 && place.starts_with("post ")

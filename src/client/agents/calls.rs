@@ -16,8 +16,8 @@ use crate::{
     request::{lenient::decode, send::Outgoing},
     resources::at,
     types::{
-        AgentView, Changed, Created, DryRun, GenerationView, List, PlacementExplanation, RollbackRequest,
-        ScaleRequest, SecretView,
+        AgentView, BatchDryRun, BatchDryRunRequest, Changed, Created, DryRun, GenerationView, List,
+        PlacementExplanation, RollbackRequest, ScaleRequest, SecretView,
     },
 };
 
@@ -170,6 +170,15 @@ impl Client {
     /// [`ClientError`].
     pub async fn try_deploy_agent(&self, spec: &AgentSpec) -> Result<DryRun, ClientError> {
         self.json(deployment(spec)?.query("dry_run", Some(true))).await
+    }
+
+    /// Tries several changes together, and returns an order in which all would be accepted.
+    ///
+    /// # Errors
+    /// [`ClientError`], also with the rejection that one of the changes would get.
+    pub async fn dry_run_batch(&self, changes: &BatchDryRunRequest) -> Result<BatchDryRun, ClientError> {
+        self.json(Outgoing::write(Method::POST, "/api/v1/dry-run").json(changes)?)
+            .await
     }
 
     /// Changes an agent.

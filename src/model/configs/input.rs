@@ -98,6 +98,11 @@ pub struct Sealed {
 
 named!(Sealed, omit & []);
 
+impl Sealed {
+    /// The size of the authentication tag, which sealing adds to a value.
+    pub const TAG_BYTES: usize = 16;
+}
+
 /// A secret in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]

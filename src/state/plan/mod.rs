@@ -8,6 +8,7 @@
 //! machine checks each assignment to a container and each failure detection decision again against the current state.
 
 mod agents;
+mod batch;
 mod failover;
 mod liveness;
 mod migrations;
@@ -34,6 +35,7 @@ pub use self::{
     pool::{Demand, demands, replacement},
 };
 pub use self::{
+    batch::{BatchChange, BatchRejection, BatchTrial},
     failover::failover,
     migrations::{departure::departure, selector::selector_moves},
     pool::growths,

@@ -227,6 +227,13 @@ def specs(x: Objects) -> list[Call]:
         new, changed = (UNPLACED | fields | {"name": f"{OWN}-{name}"} for name in (f"copy-{number}", "halted"))
         for query in ({"dry_run": "true"}, {}):
             found += [Call("agents.deploy", (), query, new), Call("agents.update", (f"{OWN}-halted",), query, changed)]
+        # A bundle that the token cannot use counts as one that it has yet to upload.
+        found += [Call("agents.dry_run", body={"agents": [spec]}, skips="bundles" in fields) for spec in (new, changed)]
+    for name in (f"{p}-pending", f"{p}-new"):
+        spec = UNPLACED | {"name": name}
+        found += [Call("agents.dry_run", body=body) for body in ({"agents": [spec]}, {"release_job": spec})]
+    for kind in ("config", "secret"):
+        found.append(Call("agents.dry_run", body={"values": [{"kind": kind, "name": f"{p}-{kind}", "bytes": 1}]}))
     for query in ({"dry_run": "true"}, {}):
         found += [
             Call("agents.deploy", (), query, UNPLACED | {"name": f"{p}-web"}, own=False),

@@ -29,6 +29,14 @@ const RELEASE_SUFFIX: &str = "-release";
 /// The name of a quota, its limit, and its part of a usage.
 type Quota = (&'static str, Option<u64>, fn(&NamespaceUsage) -> u64);
 
+/// A quota that an agent's spec violates.
+pub(crate) struct Violation {
+    pub field: &'static str,
+    /// Whether the spec does not state the resource, as opposed to asking for too much.
+    pub is_unstated: bool,
+    pub rejection: Rejection,
+}
+
 fn quotas_of(namespace: &Namespace) -> [Quota; 6] {
     let quota = namespace.spec.quota;
     [
@@ -84,9 +92,27 @@ impl State {
         current: Option<&AgentSpec>,
         spec: &AgentSpec,
     ) -> Result<(), Rejection> {
-        let (Some(namespace), Some(held)) = (self.namespace_of(&spec.name), self.holdings(&spec.name)) else {
+        let Some(held) = self.holdings(&spec.name) else {
             return Ok(());
         };
+        if let Some(violation) = self.violated_agent_quota(current, spec) {
+            return Err(violation.rejection);
+        }
+        self.check_agent_shares(current, spec)?;
+        let ids = spec.stored_bundle_ids();
+        let added: BTreeSet<_> = ids.filter(|id| !held.bundles.contains_key(id)).collect();
+        let sizes = added.into_iter().filter_map(|id| self.bundle(id));
+        self.check_blob_quota(&spec.name, 0, sizes.map(|bundle| bundle.bytes).sum())
+    }
+
+    /// The first of the quotas for agents, replicas, CPU and memory that a spec violates.
+    pub(crate) fn violated_agent_quota(
+        &self,
+        current: Option<&AgentSpec>,
+        spec: &AgentSpec,
+    ) -> Option<Violation> {
+        let namespace = self.namespace_of(&spec.name)?;
+        let held = self.holdings(&spec.name)?;
         let (name, total) = (&namespace.name, self.usage_in(held));
         let (declared, wanted) = (current.map(usage_of).unwrap_or_default(), usage_of(spec));
         let finished = self
@@ -101,20 +127,25 @@ impl State {
             // An agent from before the quota may stay without the resource, as long as it does not grow.
             let is_earlier = of(&declared) == 0 && wanted.replicas <= declared.replicas;
             let is_required = limit.is_some() && matches!(field, "cpu_millis" | "memory_bytes");
-            if is_required && of(&wanted) == 0 && !is_earlier {
-                return Err(Rejection::Quota(format!(
+            let is_unstated = is_required && of(&wanted) == 0 && !is_earlier;
+            let checked = if is_unstated {
+                Err(Rejection::Quota(format!(
                     "namespace `{name}` has the quota `{field}`, so agent `{}` must set `resources.{field}` (`--cpu` \
                      or `--memory` on the command line)",
                     spec.name
-                )));
+                )))
+            } else {
+                self.check_within(namespace, (field, limit), of(&total), (of(&old), of(&new)))
+            };
+            if let Err(rejection) = checked {
+                return Some(Violation {
+                    field,
+                    is_unstated,
+                    rejection,
+                });
             }
-            self.check_within(namespace, (field, limit), of(&total), (of(&old), of(&new)))?;
         }
-        self.check_agent_shares(current, spec)?;
-        let ids = spec.stored_bundle_ids();
-        let added: BTreeSet<_> = ids.filter(|id| !held.bundles.contains_key(id)).collect();
-        let sizes = added.into_iter().filter_map(|id| self.bundle(id));
-        self.check_blob_quota(&spec.name, 0, sizes.map(|bundle| bundle.bytes).sum())
+        None
     }
 
     /// Checks that a finished job has room to run again. Any other agent still holds its part of the quota.

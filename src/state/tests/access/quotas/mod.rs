@@ -1,5 +1,6 @@
 //! Tests of the quotas of namespaces.
 
+mod batches;
 mod rules;
 mod tables;
 
