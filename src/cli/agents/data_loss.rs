@@ -46,7 +46,7 @@ const IN_WORKING_DIR: &str =
 const IN_PATHS: &str = r#"[ -e /.dockerenv ] || exit 2; exec find "$@" -newer /.dockerenv -print"#;
 
 /// The option of the commands that replace an agent's replicas.
-#[derive(Debug, Clone, Copy, Args)]
+#[derive(Debug, Clone, Copy, Default, Args)]
 pub struct DiscardArgs {
     /// Update even if that deletes data that a replica wrote beside its code or into a copy of the project's files
     #[arg(long)]
@@ -241,7 +241,7 @@ impl Search {
 }
 
 /// Warns if an agent has several replicas, which do not share its kept files.
-pub(crate) fn warn_of_separate_files(spec: &AgentSpec) {
+pub(super) fn warn_of_separate_files(spec: &AgentSpec) {
     let listed = Some(spec.kept_files().join(", ")).filter(|listed| !listed.is_empty());
     if let Some(files) = listed
         .or(spec.keeps_home().then(|| "files".into()))
@@ -306,7 +306,7 @@ async fn may_not_carry(client: &Client, current: &AgentSpec) -> Result<bool, Cli
 
 impl DiscardArgs {
     /// Asks, warns or fails if an update to `next`, or to an unknown spec, would delete files that a replica has written.
-    pub(crate) async fn check(
+    pub(super) async fn check(
         self,
         client: &Client,
         current: &AgentSpec,
@@ -373,18 +373,6 @@ impl DiscardArgs {
             }
         }
         Ok(())
-    }
-
-    /// As [`Self::check`], for specs in JSON. They may have fields of a newer manager, and then count as unknown.
-    pub(super) async fn check_json(
-        self,
-        client: &Client,
-        current: &AgentSpec,
-        next: &serde_json::Value,
-        invocation: Invocation<'_>,
-    ) -> Result<(), CliError> {
-        let next = <AgentSpec as serde::Deserialize>::deserialize(next).ok();
-        self.check(client, current, next.as_ref(), invocation).await
     }
 }
 

@@ -7,13 +7,15 @@ use serde_json::json;
 use tokio::{signal::unix::SignalKind, time::sleep};
 
 use super::{
-    find, logs,
+    data_loss::{DiscardArgs, Invocation},
+    logs,
     spec::SpecArgs,
+    submit::{Source, Submission, Submitted},
     wait::{LOOK, RoomWatch},
 };
 use crate::{
     CliError, Context,
-    client::{AgentAction, Client, Condition},
+    client::{Client, Condition},
     connection::timeouts::{self, patiently},
     interrupt::{self, Interrupts},
     model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
@@ -61,7 +63,7 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
     // Caught before the job exists, so that no signal leaves it running.
     let mut interrupts = Interrupts::catch()
         .map_err(|error| CliError::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
-    let mut launching = pin!(launch(client, &spec));
+    let mut launching = pin!(async { launch(client, &spec).await.map(drop) });
     let early = tokio::select! {
         launched = &mut launching => launched.map(|()| None)?,
         signal = interrupts.next() => Some(signal),
@@ -102,33 +104,37 @@ async fn unless_interrupted(
     }
 }
 
-/// Deploys the job, or has the one of its name run once more.
-pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<(), CliError> {
+/// Deploys the job, or runs the finished job of that name again.
+pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<Submitted, CliError> {
     let name = &spec.name;
-    let Some(known) = find(client, name).await? else {
-        return Ok(client.deploy_agent(spec).await.map(drop)?);
-    };
-    if known.spec.kind != AgentKind::Job
-        || known.schedule.is_some()
-        || !known.replicas.iter().all(|replica| replica.state.is_terminal())
+    let submission = Submission::prepare(client, Source::Job(spec.clone()), None).await?;
+    let known = submission.agent().cloned();
+    if let Some(known) = &known
+        && (known.spec.kind != AgentKind::Job
+            || known.schedule.is_some()
+            || !known.replicas.iter().all(|replica| replica.state.is_terminal()))
     {
         return Err(CliError::usage(
             format!("agent {name} already exists and is not a finished job"),
             "choose another name",
         ));
     }
-    // This runs nothing, because the job has finished. An emergency stop rejects it before the spec has changed.
-    if known.desired == Desired::Paused {
-        client.start_agent(name, Condition::Any).await?;
-    }
-    client
-        .change_agent(name, AgentAction::Update(spec), Condition::Any)
+    let approved = submission
+        .review(client, DiscardArgs::default(), Invocation::default())
         .await?;
-    // Another process is started by the update alone.
-    if spec.runs_as(&known.spec) || known.desired == Desired::Stopped {
+    // This runs nothing, because the job has finished. An emergency stop rejects it before the spec has changed.
+    if known
+        .as_ref()
+        .is_some_and(|known| known.desired == Desired::Paused)
+    {
         client.start_agent(name, Condition::Any).await?;
     }
-    Ok(())
+    let submitted = approved.submit(client).await?;
+    // The update alone starts the job only if it changes the process.
+    if known.is_some_and(|known| spec.runs_as(&known.spec) || known.desired == Desired::Stopped) {
+        client.start_agent(name, Condition::Any).await?;
+    }
+    Ok(submitted)
 }
 
 async fn attend(context: &Context, name: &str) -> Result<(), CliError> {

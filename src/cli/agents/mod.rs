@@ -3,7 +3,6 @@
 pub(super) mod apply;
 pub(super) mod checkpoint;
 pub(super) mod data_loss;
-pub(super) mod digest;
 pub(super) mod emergency;
 #[cfg(test)]
 mod file_tests;
@@ -15,6 +14,7 @@ pub(super) mod logs;
 mod replace;
 pub(super) mod rows;
 pub(super) mod spec;
+pub(super) mod submit;
 mod upload;
 pub(super) mod wait;
 
@@ -23,7 +23,6 @@ use clap::{Args, Subcommand};
 use self::{
     data_loss::{DiscardArgs, Invocation},
     goal::Goal,
-    replace::Replacement,
     spec::SpecArgs,
 };
 use super::{
@@ -342,17 +341,6 @@ impl Change {
         action: AgentAction<'_>,
         sentence: &str,
     ) -> Result<Result<(), CliError>, ClientError> {
-        self.make_with(context, action, sentence, |goal| goal).await
-    }
-
-    /// As [`Self::make`]. `demand` adds to what `--wait` waits for.
-    async fn make_with(
-        &self,
-        context: &Context,
-        action: AgentAction<'_>,
-        sentence: &str,
-        demand: fn(Goal) -> Goal,
-    ) -> Result<Result<(), CliError>, ClientError> {
         let (Self { name, how }, Context { client, output }) = (self, context);
         let condition = condition(how.if_version);
         if how.dry_run {
@@ -363,7 +351,7 @@ impl Change {
         }
         let changed = client.change_agent(name, action, condition).await?;
         let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
-        let goal = demand(Goal::of(action, changed.revision));
+        let goal = Goal::of(action, changed.revision);
         let mut done = wait::until_done(client, name, goal, how.wait).await;
         let restores_data = matches!(action, AgentAction::RollbackWithData(_));
         if restores_data && how.wait.is_some() {

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::Deployment;
 use crate::{
     CliError,
+    agents::apply::quota::reordered,
     client::Client,
     model::{AgentSpec, text::escaped},
     output::bytes,
@@ -124,16 +125,18 @@ impl Plan {
         }
         let drafts = Vec::from_iter(&self.drafts);
         let order = Box::pin(deployment.order_within_quota(&drafts, release.as_ref())).await?;
-        if deployment.review(&drafts, drafts.len()).await?
+        let reviewed = Box::pin(deployment.review(&drafts, drafts.len())).await?;
+        if reviewed.starts_anew
             && let Some(release) = release
         {
             release
                 .run(client, Vec::from_iter(&mut self.drafts), deployment.args)
                 .await?;
         }
-        for at in order {
+        let agents = self.drafts.iter().zip(reviewed.agents).collect();
+        for (draft, approved) in reordered(agents, &order) {
             deployment
-                .roll_out(&self.drafts[at], None, std::mem::take(&mut sent), began)
+                .roll_out(draft, approved, None, std::mem::take(&mut sent), began)
                 .await?;
         }
         leftovers.report();

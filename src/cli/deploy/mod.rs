@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout};
 use self::submit::Deployed;
 use super::{
     CliError, Context,
-    agents::{data_loss::DiscardArgs, rows, spec::SpecArgs},
+    agents::{apply::quota::reordered, data_loss::DiscardArgs, rows, spec::SpecArgs, submit::Approved},
     args::confirm::ConfirmArgs,
     gateway,
     output::bytes,
@@ -205,21 +205,30 @@ impl Deployment<'_> {
         let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
         let release = plan.release.as_ref().map(|(release, _)| release);
         let order = Box::pin(self.order_within_quota(&drafts, release)).await?;
-        let starts_anew = self.review(&drafts, plan.defined).await?;
+        let reviewed = Box::pin(self.review(&drafts, plan.defined)).await?;
         uploaded_bytes += self.upload_other_dependencies(&plan).await?;
         for draft in drafts {
             submit::generate_secrets(client, draft).await?;
         }
-        if starts_anew && let Some((release, dependencies)) = &plan.release {
+        if reviewed.starts_anew
+            && let Some((release, dependencies)) = &plan.release
+        {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let drafts = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
             release.run(client, drafts, self.args).await?;
         }
-        for (draft, dependencies) in order.into_iter().map(|at| &plan.agents[at]) {
+        let agents = plan.agents.iter().zip(reviewed.agents).collect();
+        for ((draft, dependencies), approved) in reordered(agents, &order) {
             uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
             let hint = notices::exposure_hint(draft);
             let rolled_out = self
-                .roll_out(draft, Some(&sources), std::mem::take(&mut uploaded_bytes), began)
+                .roll_out(
+                    draft,
+                    approved,
+                    Some(&sources),
+                    std::mem::take(&mut uploaded_bytes),
+                    began,
+                )
                 .await;
             // The hint takes the place of a missing URL. It may also explain a failure: an MCP server exits at once without its bridge.
             hint.iter().for_each(|hint| eprintln!("{hint}"));
@@ -326,26 +335,29 @@ impl Deployment<'_> {
     async fn roll_out(
         &self,
         draft: &Draft,
+        approved: Approved,
         sources: Option<&Sources<'_>>,
         uploaded_bytes: u64,
         began: Instant,
     ) -> Result<(), CliError> {
         let Context { client, output } = self.context;
-        let change = submit::submit(client, draft).await?;
+        let approved = Box::pin(approved.finish(client, draft)).await?;
+        let change = Box::pin(approved.submit(client)).await?;
+        let changed = change.changed();
         if !self.args.no_wait {
             let name = &change.spec.name;
-            if change.changed && change.spec.kind == AgentKind::Service {
+            if changed && change.spec.kind == AgentKind::Service {
                 eprintln!("waiting for agent {name} to become healthy");
-            } else if change.changed && change.spec.schedule.is_none() {
+            } else if changed && change.spec.schedule.is_none() {
                 eprintln!("waiting for job {name} to finish");
             }
             startup::attend(client, &change, self.args).await?;
-            if change.changed && change.spec.keeps_home() {
+            if changed && change.spec.keeps_home() {
                 Box::pin(files::report(client, name, change.generation == 1)).await;
             }
         }
         if self.args.verbose
-            && change.changed
+            && changed
             && change.generation == 1
             && let Some(hint) = notices::availability_hint(&change.spec)
         {
@@ -359,7 +371,7 @@ impl Deployment<'_> {
             generation: change.generation,
             bundles: change.spec.bundles,
             uploaded_bytes,
-            changed: change.changed,
+            changed,
         };
         if let Some((agent, sources)) = exposed.as_ref().zip(sources).filter(|_| deployed.changed) {
             for url in agent.url.iter().chain(&agent.host_url).chain(&agent.custom_urls) {

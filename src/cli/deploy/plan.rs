@@ -1,14 +1,24 @@
 //! Compares the agents of a deployment with what the cluster runs.
 
-use super::{Deployment, changes::Changes, submit::successor};
+use super::{Deployment, changes::Changes};
 use crate::{
     CliError,
     agents::{
-        data_loss::{Invocation, warn_of_separate_files},
+        data_loss::Invocation,
         find,
+        submit::{Approved, Submission},
     },
+    model::AgentSpec,
     project::drafts::Draft,
 };
+
+/// The agents of a deployment that may go ahead.
+pub(super) struct Reviewed {
+    /// In the order of the drafts.
+    pub agents: Vec<Approved>,
+    /// Whether any agent gets a new process.
+    pub starts_anew: bool,
+}
 
 impl Deployment<'_> {
     /// Rejects an inferred command that cannot work, unless the agent already runs it.
@@ -23,44 +33,50 @@ impl Deployment<'_> {
         }
     }
 
-    /// Prints what changes, and asks a terminal if that may be a mistake or would delete data. Returns whether any agent gets a
-    /// new process.
+    /// Prints what changes, and asks a terminal if that may be a mistake or would delete data.
     /// The first `defined` agents are named by the project, and the others follow from its `Procfile`.
-    pub(super) async fn review(&self, drafts: &[&Draft], defined: usize) -> Result<bool, CliError> {
-        let (mut starts_anew, mut needs_consent) = (false, false);
+    pub(super) async fn review(&self, drafts: &[&Draft], defined: usize) -> Result<Reviewed, CliError> {
+        let client = &self.context.client;
+        let invocation = Invocation {
+            yes: self.args.confirm.yes,
+            ..Invocation::default()
+        };
+        let mut agents = Vec::new();
+        let mut starts_anew = false;
+        let mut needs_consent = false;
         for (at, draft) in drafts.iter().enumerate() {
-            let name = &draft.spec.name;
-            let Some(agent) = find(&self.context.client, name).await? else {
-                warn_of_separate_files(&draft.spec);
+            let submission = Submission::of_draft(client, draft).await?;
+            if let Some(agent) = submission.agent() {
+                check_origin(draft, &agent.spec, at < defined)?;
+                let spec = submission.spec();
+                starts_anew |= !spec.runs_as(&agent.spec);
+                needs_consent |= Changes::between(&agent.spec, &spec).report(&spec.name);
+            } else {
                 starts_anew = true;
-                continue;
-            };
-            let is_defined = at < defined;
-            let is_from_project = agent.spec.bundles.is_some() || agent.spec.image_upload.is_some();
-            if !is_from_project && (draft.has_inferred_name() || !is_defined) {
-                return Err(CliError::usage(
-                    format!("agent {name} already exists, and was not deployed from a project"),
-                    match is_defined {
-                        true => format!("pass `--name {name}` to replace it, or choose another name"),
-                        false => "remove it, or choose another name for the project with --name".to_owned(),
-                    },
-                ));
             }
-            let spec = successor(draft, &agent);
-            starts_anew |= !spec.runs_as(&agent.spec);
-            needs_consent |= Changes::between(&agent.spec, &spec).report(name);
-            let invocation = Invocation {
-                yes: self.args.confirm.yes,
-                ..Invocation::default()
-            };
-            self.args
-                .discard
-                .check(&self.context.client, &agent.spec, Some(&spec), invocation)
-                .await?;
+            agents.push(submission.review(client, self.args.discard, invocation).await?);
         }
         if needs_consent {
             self.args.confirm.warn("nothing has been changed yet").await?;
         }
-        Ok(starts_anew)
+        Ok(Reviewed { agents, starts_anew })
     }
+}
+
+/// An agent that does not come from a project is replaced only if the user has named it.
+fn check_origin(draft: &Draft, current: &AgentSpec, is_defined: bool) -> Result<(), CliError> {
+    let is_from_project = current.bundles.is_some() || current.image_upload.is_some();
+    if is_from_project || is_defined && !draft.has_inferred_name() {
+        return Ok(());
+    }
+    let name = &current.name;
+    let next = if is_defined {
+        format!("pass `--name {name}` to replace it, or choose another name")
+    } else {
+        "remove it, or choose another name for the project with --name".to_owned()
+    };
+    Err(CliError::usage(
+        format!("agent {name} already exists, and was not deployed from a project"),
+        next,
+    ))
 }

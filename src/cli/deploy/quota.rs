@@ -1,14 +1,12 @@
 //! Checks a whole deployment against the quota of its namespace, before anything is changed.
 
-use super::{Deployment, submit::successor};
+use super::Deployment;
 use crate::{
     CliError,
     agents::{
-        apply::quota::{Origin, Quotas},
-        find,
+        apply::quota::{self, Batch, Origin},
+        submit::Submission,
     },
-    client::types::AgentView,
-    model::Name,
     project::drafts::{Draft, release::Release},
 };
 
@@ -19,34 +17,24 @@ impl Deployment<'_> {
         drafts: &[&Draft],
         release: Option<&Release>,
     ) -> Result<Vec<usize>, CliError> {
+        let client = &self.context.client;
         let names = Vec::from_iter(drafts.iter().map(|draft| &draft.spec.name));
-        let quotas = self
-            .lookup(Quotas::read(&self.context.client, &names))
-            .await?
-            .unwrap_or_default();
-        let (mut changes, mut starts_anew) = (Vec::new(), false);
+        if self.lookup(quota::applies(client, &names)).await? != Some(true) {
+            return Ok((0..drafts.len()).collect());
+        }
+        let mut agents = Vec::new();
+        let mut starts_anew = false;
         for draft in drafts {
-            let agent = self.limited_agent(&quotas, &draft.spec.name).await?;
-            let spec = agent
-                .as_ref()
-                .map_or_else(|| draft.spec.clone(), |agent| successor(draft, agent));
-            starts_anew |= agent.as_ref().is_none_or(|agent| !spec.runs_as(&agent.spec));
-            changes.push(quotas.agent(agent.as_ref(), &spec, Origin::Project)?);
+            let submission = Submission::of_draft(client, draft).await?;
+            let spec = submission.spec();
+            starts_anew |= submission.agent().is_none_or(|agent| !spec.runs_as(&agent.spec));
+            agents.push((spec, Origin::Project));
         }
-        let order = quotas.order(&changes)?;
-        if let Some((release, first)) = release.filter(|_| starts_anew).zip(names.first()) {
-            let earlier = self.limited_agent(&quotas, &release.job.name).await?;
-            let agent = self.limited_agent(&quotas, first).await?;
-            quotas.check_release(&release.job, earlier.as_ref(), agent.as_ref())?;
-        }
-        Ok(order)
-    }
-
-    /// The agent with this name, if it exists and a quota applies to it.
-    async fn limited_agent(&self, quotas: &Quotas, name: &Name) -> Result<Option<AgentView>, CliError> {
-        match quotas.limits(name) {
-            true => Ok(find(&self.context.client, name).await?),
-            false => Ok(None),
-        }
+        let batch = Batch {
+            values: Vec::new(),
+            agents,
+            release_job: release.filter(|_| starts_anew).map(|release| release.job.clone()),
+        };
+        Ok(batch.order(client, self.args.dry_run).await?.agents)
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{DeployArgs, details::Details, startup, submit::Submitted};
+use super::{DeployArgs, details::Details, startup};
 use crate::{
     CliError,
     agents::{find, goal::Goal, job, wait},
@@ -112,13 +112,10 @@ async fn run_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Result
         ));
     }
     eprintln!("running the release command as job {name}");
-    job::launch(client, spec).await?;
-    let started = Submitted {
-        spec: spec.clone(),
-        generation: client.agent(name).await?.generation,
-        revision: earlier.map_or(0, |job| job.version + 1),
-        changed: true,
-    };
+    let mut started = Box::pin(job::launch(client, spec)).await?;
+    // Only the managers know whether the spec is a new generation, because they complete it.
+    started.generation = client.agent(name).await?.generation;
+    started.revision = earlier.map_or(0, |job| job.version + 1);
     startup::attend(client, &started, args).await.map_err(|error| {
         error.advised(Some(format!(
             "the release command did not succeed, so no agent was changed; see `quorate agent logs {name}`, then deploy again"

@@ -7,10 +7,10 @@ use std::{cell::Cell, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{DeployArgs, details::Details, submit::Submitted};
+use super::{DeployArgs, details::Details};
 use crate::{
     CliError,
-    agents::{goal::Goal, wait},
+    agents::{goal::Goal, submit::Submitted, wait},
     client::{
         AgentAction, Client, ClientError, ExecTarget, LogFilter,
         types::{AgentView, LogLine, ReplicaView},
@@ -188,7 +188,7 @@ async fn wrong_port(
 impl Submitted {
     /// Whether a replica was placed after this change.
     fn placed(&self, replica: &ReplicaView) -> bool {
-        self.changed && replica.epoch >= self.revision
+        self.changed() && replica.epoch >= self.revision
     }
 
     fn runs_in(&self, replica: &ReplicaView) -> bool {

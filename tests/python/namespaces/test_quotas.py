@@ -10,6 +10,7 @@ from .population import RUNNING
 
 MIB = 1 << 20
 CONFLICT = 4
+UNAUTHORIZED = 7
 
 
 class Quotas(NamespaceTest):
@@ -71,6 +72,21 @@ class Quotas(NamespaceTest):
         for flags in (["--dry-run"], []):
             self.assertIn("lower --memory", self.cli(*deploy, "130MiB", *flags, code=CONFLICT))
         self.assertEqual(self.generations(), [2, 2])
+
+    def test_a_dry_run_checks_a_single_spec_unless_the_token_is_a_viewer(self) -> None:
+        self.team("single", replicas=1)
+        file = self.write("web.json", json.dumps(UNPLACED | {"name": "web", "replicas": 2}))
+        self.assertIn("lower `replicas`", self.cli("apply", "--dry-run", "-f", file, code=CONFLICT))
+        self.assertIn("quota `replicas`", self.cli("apply", "-f", file, code=CONFLICT))
+        self.operator = self.admin.create_token("single-viewer", "viewer", "single")
+        self.assertIn("the quotas were not checked", self.cli("apply", "--dry-run", "-f", file))
+
+    def test_apply_changes_nothing_if_a_later_spec_is_forbidden(self) -> None:
+        self.team("strict", replicas=5)
+        agents = [UNPLACED | {"name": "web"}, UNPLACED | {"name": "admin", "user": "root"}]
+        error = self.cli("apply", "-f", self.write("app.json", json.dumps({"agents": agents})), code=UNAUTHORIZED)
+        self.assertIn("agent `strict-admin`", error)
+        self.assertEqual(self.generations(), [])
 
     def test_finished_jobs_leave_room_for_the_next(self) -> None:
         team = self.team("batch", agents=1, memory_bytes=64 * MIB)

@@ -7,13 +7,12 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::{
-    agents::Replacement,
     model::{CheckpointPolicy, HostInfo},
     project::drafts::{DEPLOYMENT_LABEL, SOURCE_LABEL},
 };
 
 /// Copies an agent's bundles or uploaded image to its new spec, with the constraints on the platform that its dependencies were built for.
-pub(super) fn keep_bundles(Replacement { current, wanted, .. }: &mut Replacement) {
+pub(super) fn keep_bundles(current: &Value, wanted: &mut Value) {
     if current.get("image_upload").is_some() && wanted.get("image").is_none() {
         for field in ["image", "image_digest", "image_upload"] {
             wanted[field] = current[field].clone();
@@ -79,15 +78,10 @@ mod tests {
             ("zone in (b,c)", "zone in (b,c),interpreter/python3>=3.12"),
             ("", "interpreter/python3>=3.12"),
         ] {
-            let mut found = Replacement {
-                agent: None,
-                current: current.clone(),
-                wanted: json!({"constraints": written}),
-                version: 1,
-            };
-            keep_bundles(&mut found);
+            let mut wanted = json!({"constraints": written});
+            keep_bundles(&current, &mut wanted);
             assert_eq!(
-                found.wanted,
+                wanted,
                 json!({"bundles": current["bundles"], "constraints": expected})
             );
         }

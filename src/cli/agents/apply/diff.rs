@@ -5,24 +5,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Files, fit};
+use super::{Files, changes::Changes};
 use crate::{CliError, Context, terminal::error::FAILED};
 
 /// Exits with 1 if anything differs, as `diff` does. It also reports if `apply` would exceed a quota.
 pub(crate) async fn diff(context: &Context, files: Files) -> Result<(), CliError> {
-    let (mut differs, mut all) = (false, Vec::new());
-    for object in files.prepare(&context.client, false).await? {
-        let found = object.found(&context.client).await?;
-        all.push((object, found));
-    }
-    for (object, found) in &all {
-        let (kind, name) = object.called();
+    let client = &context.client;
+    let changes = Changes::of(client, files.prepare(client, false).await?).await?;
+    let values = changes
+        .values
+        .iter()
+        .map(|value| (value.kind(), &value.name, value.current.as_ref(), &value.wanted));
+    let agents = changes.agents.iter().map(|agent| {
+        let submission = &agent.submission;
+        (
+            "agent",
+            &agent.name,
+            submission.current_json(),
+            submission.wanted_json(),
+        )
+    });
+    let mut differs = false;
+    for (kind, name, current, wanted) in values.chain(agents) {
         let mut fields = BTreeMap::new();
-        let new = found.is_none();
-        match found {
-            Some(found) => compare("", &found.current, &found.wanted, &mut fields),
-            None => compare("", &Value::Null, &object.wanted(), &mut fields),
-        }
+        let new = current.is_none();
+        compare("", current.unwrap_or(&Value::Null), wanted, &mut fields);
         if fields.is_empty() {
             continue;
         }
@@ -41,7 +48,7 @@ pub(crate) async fn diff(context: &Context, files: Files) -> Result<(), CliError
             &json!({"kind": kind, "name": name, "new": new, "fields": fields}),
         )?;
     }
-    if differs && let Err(error) = fit::within_quotas(&context.client, all).await {
+    if differs && let Err(error) = changes.within_quotas(client, true).await {
         // Scripts read 1 as "differs", so the exit code stays.
         error.print();
     }

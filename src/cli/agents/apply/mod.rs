@@ -5,9 +5,9 @@
 //! keeps its uploaded code unless its spec sets `bundles`.
 
 mod bundles;
+mod changes;
 mod compose_args;
 mod diff;
-mod fit;
 pub(crate) mod quota;
 mod source;
 
@@ -23,18 +23,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub(crate) use self::diff::diff;
-use self::{compose_args::ComposeArgs, fit::Found, quota::Origin};
+use self::{changes::Changes, compose_args::ComposeArgs, quota::Origin};
 use super::{
-    Replacement,
     data_loss::{DiscardArgs, Invocation},
-    goal::Goal,
     wait,
 };
 use crate::{
     CliError, Context,
-    client::{AgentAction, Client, ClientError, Condition, Page},
-    model::{AgentSpec, MAX_CONFIG_BYTES, Name, Revision, text::escaped},
-    output::all_pages,
+    client::Client,
+    model::{AgentSpec, MAX_CONFIG_BYTES, Name, text::escaped},
     prefix::Prefix,
     project::{
         compose::{self, Services, is_compose},
@@ -236,7 +233,6 @@ impl Files {
                     origin: Origin::Compose,
                 }),
         );
-        all.sort_by_key(|object| matches!(object, Object::Agent { .. }));
         Ok(all)
     }
 
@@ -282,146 +278,64 @@ impl Object {
             Self::Agent { spec, .. } => ("agent", &spec.name),
         }
     }
+}
 
-    fn wanted(&self) -> Value {
-        match self {
-            Self::Config(config) => json!(config),
-            Self::Secret(name, _) => json!({"name": name}),
-            Self::Agent { spec, .. } => json!(spec),
-        }
-    }
-
-    /// The object in the cluster, if it exists, and what is to replace it.
-    async fn found(&self, client: &Client) -> Result<Option<Replacement>, ClientError> {
-        match self {
-            // A secret cannot be read back, so only its existence is compared.
-            Self::Secret(name, _) => {
-                let all = all_pages(Page::default(), async |page: &Page| client.secrets(page).await).await?;
-                let found = all.items.into_iter().find(|one| one.name == *name);
-                let (current, wanted) = (self.wanted(), self.wanted());
-                Ok(found.map(|found| Replacement {
-                    current,
-                    wanted,
-                    version: found.version,
-                    agent: None,
-                }))
-            }
-            Self::Agent {
-                spec, keeps_bundles, ..
-            } => {
-                let mut found = Replacement::of(client, spec).await?;
-                if let Some(found) = found.as_mut().filter(|_| *keeps_bundles) {
-                    bundles::keep_bundles(found);
-                } else if let Some(found) = &mut found
-                    && let Some(warning) = source::reconcile(&found.current, &mut found.wanted)
-                {
-                    eprintln!("warning: {}", escaped(&warning));
-                }
-                Ok(found)
-            }
-            Self::Config(Config { name, .. }) => match client.get_config(name, &Page::default()).await {
-                Err(error) if error.code() == Some("not_found") => Ok(None),
-                read => read.map(|read| {
-                    let value = std::str::from_utf8(&read.value).ok();
-                    Some(Replacement {
-                        current: json!({"name": name, "value": value, "content_type": read.content_type}),
-                        wanted: self.wanted(),
-                        version: read.version,
-                        agent: None,
-                    })
-                }),
-            },
-        }
-    }
-
-    async fn write(&self, client: &Client, found: Option<&Replacement>) -> Result<Revision, ClientError> {
-        Ok(match (self, found) {
-            (
-                Self::Config(Config {
-                    name,
-                    value,
-                    content_type,
-                }),
-                _,
-            ) => {
-                client
-                    .put_config(name, content_type, value.clone(), Condition::Any, None)
-                    .await?
-                    .version
-            }
-            (Self::Secret(name, value), _) => {
-                client
-                    .put_secret(name, value.clone(), Condition::Any)
-                    .await?
-                    .revision
-            }
-            (Self::Agent { spec, .. }, Some(found)) => {
-                client
-                    .change_agent(&spec.name, AgentAction::UpdateJson(&found.wanted), Condition::Any)
-                    .await?
-                    .revision
-            }
-            (Self::Agent { spec, .. }, None) => client.deploy_agent(spec).await?.version,
-        })
+/// What storing `wanted` does to an object.
+fn result_of(current: Option<&Value>, wanted: &Value) -> &'static str {
+    match current {
+        None => "created",
+        Some(current) if current == wanted => "unchanged",
+        Some(_) => "updated",
     }
 }
 
 impl Apply {
-    /// Each object with its present version. Fails before anything is changed if an update would delete data or exceed a quota.
-    async fn review(&self, client: &Client) -> Result<Vec<Found>, CliError> {
-        let mut all = Vec::new();
-        for object in self.files.prepare(client, !self.dry_run).await? {
-            let found = object.found(client).await?;
-            if let (Object::Agent { copied_files, .. }, Some(found), false) = (&object, &found, self.dry_run)
-            {
-                let invocation = Invocation {
-                    copied_files,
-                    ..Invocation::default()
-                };
-                found.check_data(client, self.discard, invocation).await?;
-            }
-            all.push((object, found));
-        }
-        fit::within_quotas(client, all).await
+    fn report(&self, context: &Context, kind: &str, name: &Name, result: &str) -> Result<(), CliError> {
+        let tense = if self.dry_run { "would be" } else { "is" };
+        let data = json!({"kind": kind, "name": name, "result": result, "dry_run": self.dry_run});
+        context
+            .output
+            .print_result(&format!("{kind} {name} {tense} {result}"), &data)
     }
 }
 
 pub(crate) async fn apply(context: &Context, asked: Apply) -> Result<(), CliError> {
-    let (client, mut agents) = (&context.client, BTreeMap::<usize, Vec<_>>::new());
-    for (object, found) in asked.review(client).await? {
-        let (kind, name) = object.called();
-        // Storing the same value again restarts nothing.
-        let is_secret = matches!(object, Object::Secret(..));
-        let (same, exists) = (
-            found
-                .as_ref()
-                .filter(|found| found.current == found.wanted && !is_secret),
-            found.is_some(),
-        );
-        let result = match (same, exists) {
-            (Some(_), _) => "unchanged",
-            (None, true) if is_secret => "stored",
-            (None, true) => "updated",
-            (None, false) => "created",
+    let client = &context.client;
+    let objects = asked.files.prepare(client, !asked.dry_run).await?;
+    let changes = Changes::of(client, objects).await?;
+    let changes = changes.within_quotas(client, asked.dry_run).await?;
+    let mut reviewed = Vec::new();
+    for agent in changes.agents {
+        let submission = agent.submission;
+        let result = result_of(submission.current_json(), submission.wanted_json());
+        let invocation = Invocation {
+            copied_files: &agent.copied_files,
+            ..Invocation::default()
         };
-        let revision = match same {
-            Some(found) => found.version,
-            None if asked.dry_run => 0,
-            None => object.write(client, found.as_ref()).await?,
-        };
-        let tense = if asked.dry_run { "would be" } else { "is" };
-        let said = json!({"kind": kind, "name": name, "result": result, "dry_run": asked.dry_run});
-        context
-            .output
-            .print_result(&format!("{kind} {name} {tense} {result}"), &said)?;
-        if let Object::Agent { spec, wave, .. } = object {
-            let written = match &found {
-                Some(found) => AgentAction::UpdateJson(&found.wanted),
-                None => AgentAction::Update(&spec),
-            };
-            let goal = Goal::of(written, revision).running();
-            agents.entry(wave).or_default().push((spec.name, goal));
+        let mut approved = None;
+        if !asked.dry_run {
+            approved = Some(submission.review(client, asked.discard, invocation).await?);
         }
+        reviewed.push((agent.name, agent.wave, result, approved));
+    }
+    for value in &changes.values {
+        let mut result = result_of(value.current.as_ref(), &value.wanted);
+        // A secret cannot be compared, so it is always stored. Storing the same value again restarts nothing.
+        if value.is_secret() && value.current.is_some() {
+            result = "stored";
+        }
+        if !asked.dry_run && (value.is_secret() || value.current.as_ref() != Some(&value.wanted)) {
+            value.write(client).await?;
+        }
+        asked.report(context, value.kind(), &value.name, result)?;
+    }
+    let mut agents = BTreeMap::<usize, Vec<_>>::new();
+    for (name, wave, result, approved) in reviewed {
+        if let Some(approved) = approved {
+            let goal = approved.submit(client).await?.goal().running();
+            agents.entry(wave).or_default().push((name.clone(), goal));
+        }
+        asked.report(context, "agent", &name, result)?;
     }
     for wave in agents.into_values() {
         stream::iter(wave)

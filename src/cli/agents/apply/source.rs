@@ -39,7 +39,7 @@ fn without_source(spec: &Value) -> Value {
 }
 
 /// Undoes a change of nothing but a service's source. Returns a warning if the service replaces that of another source.
-pub(super) fn reconcile(current: &Value, wanted: &mut Value) -> Option<String> {
+fn reconcile(current: &Value, wanted: &mut Value) -> Option<String> {
     wanted["labels"].get(PROJECT_LABEL)?;
     if without_source(current) == without_source(wanted) {
         wanted.clone_from(current);
@@ -51,6 +51,13 @@ pub(super) fn reconcile(current: &Value, wanted: &mut Value) -> Option<String> {
     (wanted["labels"][SOURCE_LABEL].as_str()? != source).then(|| {
         format!("this replaces agent {name} of another project, {source}; pass --project-name to keep both")
     })
+}
+
+/// Like [`reconcile`], and prints its warning.
+pub(super) fn reconcile_and_warn(current: &Value, wanted: &mut Value) {
+    if let Some(warning) = reconcile(current, wanted) {
+        eprintln!("warning: {}", escaped(&warning));
+    }
 }
 
 /// Names the project's agents that have no service in its files.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Gives `wanted` the digest that the managers would record, if it names the same image as the agent's `current` spec.
-pub(crate) async fn resolve(
+pub(super) async fn resolve(
     client: &Client,
     name: &str,
     current: &Value,

@@ -1,0 +1,337 @@
+//! Creates or updates an agent. Every spec that the command line stores goes through this module.
+//!
+//! There are three steps, so that a command with several agents can review all of them before it changes one:
+//!
+//! 1. [`Submission::prepare`] reads the agent, and derives the spec to send from a [`Source`].
+//! 2. [`Submission::review`] compares the two specs, and warns, asks or fails. All checks of a change belong there.
+//! 3. [`Approved::submit`] writes the spec. Only a review returns an [`Approved`], so no command can skip it.
+
+mod digest;
+mod project;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    data_loss::{DiscardArgs, Invocation, warn_of_separate_files},
+    goal::Goal,
+};
+use crate::{
+    CliError,
+    client::{
+        AgentAction, Client, ClientError, Condition,
+        types::{AgentView, Created, DryRun},
+    },
+    containers::container::condition,
+    model::{
+        AgentSpec, Generation, Revision,
+        unknown::{StandIns, restore},
+    },
+    prefix::spec::keep_job_unchanged,
+    project::{drafts::Draft, spec::Fields},
+};
+
+/// How often an update is attempted on an agent that changes between the read and the write.
+const ATTEMPTS: usize = 20;
+
+/// Completes the second spec with parts of the first, which is the agent's current one.
+pub(crate) type Complete = fn(&Value, &mut Value);
+
+/// Where a spec comes from, which decides what it inherits from the agent's current spec.
+pub(crate) enum Source {
+    /// `agent deploy`: a whole spec. It inherits only the settings that protect data.
+    Whole(AgentSpec),
+    /// `apply`: like `Whole`, but the caller completes the spec.
+    Applied(AgentSpec, Complete),
+    /// `deploy`: like `Whole`, but it also inherits the number of replicas, unless the project sets it.
+    Project { spec: AgentSpec, sets_replicas: bool },
+    /// `agent update`: some fields, on top of the current spec of the agent with this name or id.
+    Fields(String, Fields),
+    /// `agent run` and release commands: a job that replaces a finished one.
+    Job(AgentSpec),
+}
+
+impl Source {
+    pub(crate) fn of_draft(draft: &Draft) -> Self {
+        Self::Project {
+            spec: draft.spec.clone(),
+            sets_replicas: draft.sets_replicas,
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Self::Fields(name, _) => name,
+            Self::Whole(spec) | Self::Applied(spec, _) | Self::Project { spec, .. } | Self::Job(spec) => {
+                spec.name.as_str()
+            }
+        }
+    }
+
+    /// The spec of a new agent. It is `None` if the agent must exist.
+    fn initial(&self) -> Option<&AgentSpec> {
+        match self {
+            Self::Fields(..) => None,
+            Self::Whole(spec) | Self::Applied(spec, _) | Self::Project { spec, .. } | Self::Job(spec) => {
+                Some(spec)
+            }
+        }
+    }
+
+    /// The spec that replaces that of an existing agent, both parsed and as JSON. `sent` is the current spec as the manager sent it.
+    fn successor(&self, current: &AgentSpec, sent: &Value) -> Result<(AgentSpec, Value), CliError> {
+        let inherit = |spec: &AgentSpec| {
+            let mut spec = spec.clone();
+            spec.inherit_files(current);
+            keep_job_unchanged(&mut spec, current);
+            spec
+        };
+        let spec = match self {
+            Self::Fields(_, fields) => {
+                let wanted = fields.over(current, sent)?;
+                let spec =
+                    <AgentSpec as Deserialize>::deserialize(&wanted).unwrap_or_else(|_| current.clone());
+                return Ok((spec, wanted));
+            }
+            Self::Whole(spec) | Self::Applied(spec, _) => inherit(spec),
+            Self::Project { spec, sets_replicas } => {
+                project::successor(inherit(spec), *sets_replicas, current)
+            }
+            Self::Job(spec) => spec.clone(),
+        };
+        // No file can set the fields of a newer manager, so they are kept.
+        let mut wanted = json!(spec);
+        restore(&json!(current), sent, &mut wanted, StandIns::Literal);
+        Ok((spec, wanted))
+    }
+
+    /// Whether the result depends so much on the current spec that a concurrent change must not be overwritten.
+    fn needs_same_version(&self) -> bool {
+        matches!(self, Self::Project { .. } | Self::Fields(..))
+    }
+}
+
+/// An existing agent.
+struct Current {
+    agent: AgentView,
+    /// Its spec as the manager sent it, with the fields that this program does not know.
+    sent: Value,
+}
+
+/// A spec that is ready for its review.
+pub(crate) struct Submission {
+    source: Source,
+    /// The version that the user requires.
+    if_version: Option<Revision>,
+    current: Option<Current>,
+    /// The JSON to send.
+    wanted: Value,
+    /// `wanted` without unknown fields, the image's digest, and the additions of a [`Complete`].
+    spec: AgentSpec,
+}
+
+impl Submission {
+    /// Reads the agent, and derives its next spec. With `if_version`, the agent must exist.
+    pub(crate) async fn prepare(
+        client: &Client,
+        source: Source,
+        if_version: Option<Revision>,
+    ) -> Result<Self, CliError> {
+        let mut submission = Self::read(client, source, if_version).await?;
+        submission.complete(client).await?;
+        Ok(submission)
+    }
+
+    /// Like [`Self::prepare`], for a draft whose bundles may not be uploaded yet. The managers would reject the lookup of its image's
+    /// tag, so that is left to [`Approved::finish`].
+    pub(crate) async fn of_draft(client: &Client, draft: &Draft) -> Result<Self, CliError> {
+        Self::read(client, Source::of_draft(draft), None).await
+    }
+
+    async fn read(client: &Client, source: Source, if_version: Option<Revision>) -> Result<Self, CliError> {
+        let found = client.agent_with_json(source.name()).await;
+        let initial = source.initial().filter(|_| if_version.is_none());
+        let (current, spec, wanted) = match (found, initial) {
+            (Err(error), Some(spec)) if error.code() == Some("not_found") => {
+                (None, spec.clone(), json!(spec))
+            }
+            (found, _) => {
+                let (agent, mut json) = found?;
+                let sent = json["spec"].take();
+                let (spec, wanted) = source.successor(&agent.spec, &sent)?;
+                (Some(Current { agent, sent }), spec, wanted)
+            }
+        };
+        Ok(Self {
+            source,
+            if_version,
+            current,
+            wanted,
+            spec,
+        })
+    }
+
+    /// Adds what is needed to tell whether a whole spec changes anything.
+    async fn complete(&mut self, client: &Client) -> Result<(), ClientError> {
+        let Some(Current { sent, .. }) = &self.current else {
+            return Ok(());
+        };
+        if !matches!(self.source, Source::Fields(..) | Source::Job(_)) {
+            digest::resolve(client, self.source.name(), sent, &mut self.wanted).await?;
+        }
+        if let Source::Applied(_, complete) = &self.source {
+            complete(sent, &mut self.wanted);
+        }
+        Ok(())
+    }
+
+    /// The agent, if it exists.
+    pub(crate) fn agent(&self) -> Option<&AgentView> {
+        self.current.as_ref().map(|current| &current.agent)
+    }
+
+    /// The agent's current spec, if it exists.
+    pub(crate) fn current_json(&self) -> Option<&Value> {
+        self.current.as_ref().map(|current| &current.sent)
+    }
+
+    pub(crate) fn wanted_json(&self) -> &Value {
+        &self.wanted
+    }
+
+    /// The spec to send, as far as this program can parse it.
+    pub(crate) fn spec(&self) -> AgentSpec {
+        self.parsed().unwrap_or_else(|| self.spec.clone())
+    }
+
+    /// It is `None` if the spec has fields of a newer manager.
+    fn parsed(&self) -> Option<AgentSpec> {
+        <AgentSpec as Deserialize>::deserialize(&self.wanted).ok()
+    }
+
+    fn is_change(&self) -> bool {
+        self.current_json() != Some(&self.wanted)
+    }
+
+    /// Asks the managers what the change would lead to. It changes nothing, and so needs no review.
+    pub(crate) async fn dry_run(&self, client: &Client) -> Result<DryRun, ClientError> {
+        if self.current.is_none() {
+            return client.try_deploy_agent(&self.spec).await;
+        }
+        let update = AgentAction::UpdateJson(&self.wanted);
+        client
+            .try_change_agent(self.source.name(), update, condition(self.if_version))
+            .await
+    }
+
+    /// Warns, asks a terminal or fails if the change may be a mistake.
+    pub(crate) async fn review(
+        self,
+        client: &Client,
+        discard: DiscardArgs,
+        invocation: Invocation<'_>,
+    ) -> Result<Approved, CliError> {
+        match self.agent() {
+            None => warn_of_separate_files(&self.spec),
+            // A finished job has no running replica that could lose files.
+            Some(_) if matches!(self.source, Source::Job(_)) => {}
+            Some(agent) if self.is_change() => {
+                let next = self.parsed();
+                Box::pin(discard.check(client, &agent.spec, next.as_ref(), invocation)).await?;
+            }
+            Some(_) => {}
+        }
+        Ok(Approved(self))
+    }
+}
+
+/// A submission that has passed its review.
+pub(crate) struct Approved(Submission);
+
+impl Approved {
+    /// Prepares a draft again once its bundles are uploaded. The release command may have changed its arguments since the review.
+    pub(crate) async fn finish(self, client: &Client, draft: &Draft) -> Result<Self, CliError> {
+        let finished = Submission::prepare(client, Source::of_draft(draft), self.0.if_version);
+        finished.await.map(Self)
+    }
+
+    /// Creates or updates the agent. If a concurrent change intervenes, the spec is derived again, without a second review.
+    pub(crate) async fn submit(self, client: &Client) -> Result<Submitted, CliError> {
+        let mut submission = self.0;
+        let mut retries = 1..ATTEMPTS;
+        loop {
+            match write(client, &submission).await {
+                Ok((outcome, revision)) => return Ok(Submitted::of(submission, outcome, revision)),
+                Err(error)
+                    if error.status() == Some(412)
+                        && submission.if_version.is_none()
+                        && retries.next().is_some() =>
+                {
+                    submission = Submission::prepare(client, submission.source, None).await?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+async fn write(client: &Client, submission: &Submission) -> Result<(Outcome, Revision), ClientError> {
+    let Submission { source, wanted, .. } = submission;
+    let Some(agent) = submission.agent() else {
+        let created = client.deploy_agent(&submission.spec).await?;
+        let revision = created.version;
+        return Ok((Outcome::Created(created), revision));
+    };
+    // The other commands print the revision of their write, so they write even an unchanged spec.
+    if matches!(source, Source::Applied(..) | Source::Project { .. }) && !submission.is_change() {
+        return Ok((Outcome::Unchanged, agent.version));
+    }
+    let condition = match submission.if_version {
+        Some(version) => Condition::Version(version),
+        None if source.needs_same_version() => Condition::Version(agent.version),
+        None => Condition::Any,
+    };
+    let changed = client
+        .change_agent(source.name(), AgentAction::UpdateJson(wanted), condition)
+        .await?;
+    Ok((Outcome::Updated, changed.revision))
+}
+
+/// What [`Approved::submit`] did.
+pub(crate) enum Outcome {
+    Created(Created),
+    Updated,
+    Unchanged,
+}
+
+/// A spec that the cluster has accepted.
+pub(crate) struct Submitted {
+    pub spec: AgentSpec,
+    pub outcome: Outcome,
+    pub generation: Generation,
+    /// The revision of the change, or the agent's version if nothing changed.
+    pub revision: Revision,
+    sent: Value,
+}
+
+impl Submitted {
+    fn of(submission: Submission, outcome: Outcome, revision: Revision) -> Self {
+        let before = submission.agent().map_or(0, |agent| agent.generation);
+        Self {
+            generation: before + Generation::from(submission.is_change()),
+            spec: submission.spec,
+            outcome,
+            revision,
+            sent: submission.wanted,
+        }
+    }
+
+    pub(crate) fn changed(&self) -> bool {
+        !matches!(self.outcome, Outcome::Unchanged)
+    }
+
+    /// What `--wait` waits for.
+    pub(crate) fn goal(&self) -> Goal {
+        Goal::of(AgentAction::UpdateJson(&self.sent), self.revision)
+    }
+}
