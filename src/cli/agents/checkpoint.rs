@@ -175,7 +175,7 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
     }
 }
 
-/// Asks a terminal before an upload without kept files replaces those of a replica. A script for version 0.3 is only warned.
+/// Asks a terminal before an upload without kept files replaces those of a replica. A script is only warned.
 async fn check_kept_files(client: &Client, name: &str, replica: u32, upload: &File) -> Result<(), CliError> {
     // The upload itself reports why the agent cannot be read.
     let keeps_files = client

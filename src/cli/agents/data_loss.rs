@@ -127,7 +127,7 @@ impl Search {
                 only_warns: invocation.is_restart,
                 is_in_code: true,
                 remedy: match next.is_some_and(AgentSpec::keeps_files) {
-                    true => "copy it into the project: it is not carried over from a runner before 0.4, or if files were kept earlier",
+                    true => "copy it into the project: it is not carried over if files were kept earlier",
                     false => "pass --keep-files to `quorate deploy` or `quorate agent update`",
                 },
             });
@@ -272,36 +272,13 @@ pub(super) async fn before_restart(client: &Client, name: &str) -> Result<(), Cl
         .await
 }
 
-/// Whether the files of a replica may not be carried over: its runner is too old, or earlier saves return instead.
+/// Whether the files of a replica may not be carried over, because earlier saves return instead.
 async fn may_not_carry(client: &Client, current: &AgentSpec) -> Result<bool, CliError> {
     let name = current.name.as_str();
     let has_other_saves =
         |past: &AgentSpec| past.keeps_files() || past.has_state_dir() && !current.has_state_dir();
-    if client
-        .agent_history(name)
-        .await?
-        .items
-        .iter()
-        .any(|past| has_other_saves(&past.spec))
-    {
-        return Ok(true);
-    }
-    for id in client
-        .agent(name)
-        .await?
-        .replicas
-        .iter()
-        .filter_map(|one| one.container)
-    {
-        if !client
-            .container(&id.to_string())
-            .await
-            .is_ok_and(|one| one.capabilities.is_0_4_or_later())
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let history = client.agent_history(name).await?.items;
+    Ok(history.iter().any(|past| has_other_saves(&past.spec)))
 }
 
 impl DiscardArgs {

@@ -11,7 +11,6 @@ use crate::{
     archive,
     client::{Client, Page},
     model::{AgentKind, AgentSpec, text::escaped},
-    output::all_pages,
     project::{
         directory::Settings,
         drafts::{Draft, files},
@@ -25,23 +24,6 @@ const LISTED_WITHIN: Duration = Duration::from_secs(2);
 const NAMED_FILES: usize = 5;
 
 impl Deployment<'_> {
-    /// Whether an agent could run with kept files wherever it can without them.
-    async fn supports_files(&self, spec: &AgentSpec) -> Result<bool, CliError> {
-        let client = &self.context.client;
-        let Some(status) = self.lookup(client.cluster_status()).await? else {
-            return Ok(true);
-        };
-        if status.version < 4 || spec.container.is_some() || spec.keeps_files() {
-            return Ok(status.version >= 4);
-        }
-        // If they cannot be listed, an old runner shows in the reason of the waiting replica.
-        let all = all_pages(Page::default(), async |page: &Page| client.containers(page).await).await;
-        Ok(all
-            .iter()
-            .flat_map(|all| &all.items)
-            .all(|one| one.fenced || one.capabilities.is_0_4_or_later()))
-    }
-
     /// Sets `files` and `keep_files` of an agent that has its bundles.
     pub(super) async fn keep_files(
         &self,
@@ -64,9 +46,7 @@ impl Deployment<'_> {
                 && settings.keep_files.is_none()
                 && spec.has_writable_code()
                 && files::is_default_for(spec);
-        files::choose(spec, current, false);
-        let is_supported = self.supports_files(spec).await?;
-        files::choose(spec, current, is_wanted && is_supported);
+        files::choose(spec, current, is_wanted);
         // A database that was downloaded to become the first content is usually ignored by Git.
         for file in added
             .iter()
@@ -98,7 +78,7 @@ impl Deployment<'_> {
             false => spec.has_writable_code() && spec.kind == AgentKind::Service,
         };
         if is_news {
-            eprintln!("{}", files::describe(spec, is_supported));
+            eprintln!("{}", files::describe(spec));
         }
         check_sync(spec)
     }
@@ -111,10 +91,7 @@ impl Deployment<'_> {
                 .await?
                 .flatten();
             let has_volumes = files::may_have_volumes(spec);
-            let is_wanted = agent.is_none()
-                && has_volumes
-                && files::is_default_for(spec)
-                && self.supports_files(spec).await?;
+            let is_wanted = agent.is_none() && has_volumes && files::is_default_for(spec);
             files::choose(spec, agent.as_ref().map(|agent| &*agent.spec), is_wanted);
             // Its home would be saved, but hardly any image keeps its data there.
             if spec.is_sync() && !has_volumes && !spec.has_state_dir() {

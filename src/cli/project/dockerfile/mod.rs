@@ -72,7 +72,7 @@ fn drafts(options: Options<'_>, project: &Project) -> Result<Vec<Draft>, CliErro
     specs::drafts(&project, &sources, None, &overrides)
 }
 
-/// Whether each agent has a command that is given, or that version 0.2 infers.
+/// Whether each agent has a command that is given, or that is inferred without a `Procfile` or a framework.
 fn runs_from_bundle(project: &Project, drafts: &[Draft]) -> bool {
     let infer = || {
         let (location, dir) = (&project.location, &project.code_dir()?);

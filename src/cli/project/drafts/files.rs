@@ -102,7 +102,7 @@ pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<S
 }
 
 /// One line about the files beside an agent's code.
-pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
+pub(crate) fn describe(spec: &AgentSpec) -> String {
     let name = &spec.name;
     if spec.keeps_files() {
         let code = if spec.keeps_code() {
@@ -116,19 +116,13 @@ pub(crate) fn describe(spec: &AgentSpec, is_supported: bool) -> String {
         };
         return format!("agent {name} keeps the files that it writes {code}in its private home; {risk}");
     }
-    let remedy = match is_supported {
-        true => "--keep-files keeps them",
-        false => {
-            "list them in `keep_files`, or pass --keep-files after an admin has upgraded all machines and run `quorate cluster finalize`"
-        }
-    };
     let but = if spec.kept_files().is_empty() {
         ""
     } else {
         ", except its `keep_files`,"
     };
     format!(
-        "agent {name} loses the files that it writes beside its code and in its private home{but} at a restart, an update or a move; {remedy}"
+        "agent {name} loses the files that it writes beside its code and in its private home{but} at a restart, an update or a move; --keep-files keeps them"
     )
 }
 

@@ -1,7 +1,6 @@
 //! Infers an agent's name and main program from a project's files, without running any of them.
 //!
-//! [`commands`] looks for a `Procfile` and a framework first. The rules here are all that version 0.2 had, so they also tell
-//! whether an existing agent runs a command which that version inferred.
+//! [`commands`] looks for a `Procfile` and a framework first. The rules here apply if it finds neither.
 //!
 //! Where there are several candidates, the error names them, and nothing is guessed.
 
