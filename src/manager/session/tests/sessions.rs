@@ -24,7 +24,12 @@ async fn a_hello_makes_the_container_ready_and_the_first_list_is_not_older() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fields_of_a_report_enter_the_log_as_sentences_until_the_cluster_is_finalized() {
-    let bench = Bench::start().await;
+    let bench = Bench::start_with(false).await;
+    let mut leadership = bench.consensus.watch_leadership();
+    leadership.wait_for(Option::is_some).await.unwrap();
+    for command in [ClusterCommand::Finalize { version: 4 }, bootstrap(&bench.ca)] {
+        bench.propose(Command::Cluster(command)).await.result.unwrap();
+    }
     let runner = bench.runner("box-1").await;
     let mut peer = bench.session(&runner, 5).await;
     let (agent, _) = bench.agent(1, runner.id).await;
@@ -39,7 +44,7 @@ async fn the_fields_of_a_report_enter_the_log_as_sentences_until_the_cluster_is_
         let placement = state.active(replica(agent)).unwrap();
         assert_eq!(placement.details.from_text, number == 1);
         assert_eq!(placement.reason == "behind", number == 2);
-        let finalize = crate::command::ClusterCommand::Finalize { version: 5 };
+        let finalize = ClusterCommand::Finalize { version: 5 };
         bench.propose(Command::Cluster(finalize)).await.result.unwrap();
     }
     bench.stop().await;
