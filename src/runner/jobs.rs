@@ -38,7 +38,7 @@ use crate::{
     machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
-        StatusDetails, error_chain, session::PlacementReport, text::sanitize,
+        StatusDetails, error_chain, sentences, session::PlacementReport, text::sanitize,
     },
     security::files::{self, Access},
 };
@@ -79,18 +79,34 @@ struct Attempt {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Outcome {
     /// `None` if the outcome is unknown.
-    pub code: Option<u8>,
-    pub reason: String,
+    code: Option<u8>,
+    reason: String,
+    /// Why the save that a job with `sync` waited for has failed.
+    #[serde(default)]
+    last_save_failure: Option<String>,
 }
 
 impl Outcome {
+    pub(super) fn new(code: Option<u8>, reason: String) -> Self {
+        Self {
+            code,
+            reason,
+            last_save_failure: None,
+        }
+    }
+
+    /// Returns why the last save has failed. A record of 0.4.0 has that only in its reason.
+    fn into_save_failure(self) -> Option<String> {
+        let old = sentences::read(self.state(), &self.reason);
+        self.last_save_failure.or(old.last_save_failure)
+    }
+
     /// Reads the exit file. SIGKILL is no result, because the end of a lease sends it too. Blocks.
     fn of_shim(home: &Path) -> Option<Self> {
         match ShimExit::read(home)? {
-            ShimExit::Status(status) if status.signal() != Some(Signal::SIGKILL as i32) => Some(Self {
-                code: Some(exit_code(status)),
-                reason: ending(status, None),
-            }),
+            ShimExit::Status(status) if status.signal() != Some(Signal::SIGKILL as i32) => {
+                Some(Self::new(Some(exit_code(status)), ending(status, None)))
+            }
             _ => None,
         }
     }
@@ -248,10 +264,23 @@ impl Actor {
         }
     }
 
+    /// Returns why the last save of this attempt has failed, if an earlier runner has recorded that.
+    async fn recorded_save_failure(&self, order: &DesiredPlacement) -> Option<String> {
+        let home = self.context.facilities.dirs.home(self.id);
+        let container = self.context.container;
+        let attempt = blocking(move || Attempt::read(&home, container)).await;
+        attempt
+            .filter(|one| one.epoch == order.epoch)?
+            .outcome?
+            .into_save_failure()
+    }
+
     /// Reports the end of a process that is not started again, after its files and its output.
     pub(super) async fn finish(&self, order: &DesiredPlacement, mut outcome: Outcome, restarts: u32) {
         let is_held = holds_result(&order.spec, outcome.code);
         let mut reason = Reason::from(outcome.reason.clone());
+        // After a reboot the save is not repeated, so only the record shows that the files exist nowhere else.
+        outcome.last_save_failure = self.recorded_save_failure(order).await;
         if is_held
             && let Err(why) = self
                 .files
@@ -259,7 +288,8 @@ impl Actor {
                 .save_within(order, restarts, Duration::MAX)
                 .await
         {
-            reason.add_last_save_failure(why);
+            reason.add_last_save_failure(why.clone());
+            outcome.last_save_failure = Some(why);
             outcome.code = None;
             outcome.reason.clone_from(&reason.text);
         }
@@ -274,6 +304,7 @@ impl Actor {
                 .save_before_leaving(order, outcome.reason, restarts)
                 .await;
         }
+        reason.details.last_save_failure = reason.details.last_save_failure.or(outcome.last_save_failure);
         let (tails, export) = (&self.context.facilities.tails, &self.context.facilities.export);
         tokio::join!(
             tails.flushed(Some(self.id), LAST_OUTPUT),
@@ -288,6 +319,16 @@ impl Actor {
 mod tests {
     use super::*;
     use crate::model::AgentId;
+
+    #[test]
+    fn a_recorded_outcome_keeps_its_failed_save() {
+        let failure = |json| serde_json::from_str::<Outcome>(json).unwrap().into_save_failure();
+        let reworded = r#"{"code": null, "reason": "done, but unsaved", "last_save_failure": "disk full"}"#;
+        assert_eq!(failure(reworded).as_deref(), Some("disk full"));
+        let of_0_4_0 = r#"{"code": null, "reason": "exited with status 0; its state directory was not saved: disk full"}"#;
+        assert_eq!(failure(of_0_4_0).as_deref(), Some("disk full"));
+        assert_eq!(failure(r#"{"code": 3, "reason": "exited with status 3"}"#), None);
+    }
 
     #[test]
     fn only_an_exit_of_the_program_itself_is_a_stored_result() {
@@ -327,10 +368,7 @@ mod tests {
             assert_eq!(code(1), expected, "{exit}");
         }
         // The shim records a timeout like any other stop.
-        attempt.outcome = Some(Outcome {
-            code: Some(124),
-            reason: "timed out".into(),
-        });
+        attempt.outcome = Some(Outcome::new(Some(124), "timed out".into()));
         attempt.write(dir.path()).unwrap();
         assert_eq!(code(1), Some(124));
     }

@@ -250,7 +250,7 @@ impl Actor {
                 }
             };
             let Some(code) = code.filter(|code| spec.restarts_after(*code == 0)) else {
-                let outcome = Outcome { code, reason: words };
+                let outcome = Outcome::new(code, words);
                 return Box::pin(self.finish(order, outcome, restarts)).await;
             };
             let long_enough = if code == 0 { WORKED } else { HEALTHY };
