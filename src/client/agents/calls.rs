@@ -13,6 +13,7 @@ use super::updates::with_unknown;
 use crate::{
     Client, ClientError, Condition, Page,
     model::{AgentSpec, Generation, UPLOAD_REGISTRY, registry_of},
+    request::sentences::complete_agent,
     request::{lenient::decode, send::Outgoing},
     resources::at,
     types::{
@@ -104,7 +105,9 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn agent(&self, name: &str) -> Result<AgentView, ClientError> {
-        self.json(Outgoing::read(at("agents", name))).await
+        self.json(Outgoing::read(at("agents", name)))
+            .await
+            .map(complete_agent)
     }
 
     /// An agent and its JSON, which also has the fields and values that only a newer manager knows.
@@ -113,7 +116,8 @@ impl Client {
     /// [`ClientError`].
     pub async fn agent_with_json(&self, name: &str) -> Result<(AgentView, Value), ClientError> {
         let body = self.get(&at("agents", name)).await?.body;
-        let both = decode(&body).and_then(|agent| Ok((agent, serde_json::from_slice(&body)?)));
+        let both =
+            decode(&body).and_then(|agent| Ok((complete_agent(agent), serde_json::from_slice(&body)?)));
         both.map_err(|error| ClientError::Answer(error.to_string()))
     }
 

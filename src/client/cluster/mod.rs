@@ -7,7 +7,7 @@ use reqwest::Method;
 
 use super::{
     Client, ClientError, EventFilter, Page,
-    request::send::Outgoing,
+    request::{send::Outgoing, sentences::complete_event},
     types::{
         BackupStatus, Changed, ClusterActivity, ClusterStatus, EventView, Finalized, Health, List,
         ManagerView, Topology, TransferRequest,
@@ -80,8 +80,10 @@ impl Client {
         page: &Page,
     ) -> Result<List<EventView>, ClientError> {
         let request = filter.on(Outgoing::read("/api/v1/events"));
-        self.json(page.on(request.query("newest", newest.then_some(true))))
-            .await
+        let request = page.on(request.query("newest", newest.then_some(true)));
+        let mut events: List<EventView> = self.json(request).await?;
+        events.items.iter_mut().for_each(complete_event);
+        Ok(events)
     }
 
     /// Removes a manager for ever.

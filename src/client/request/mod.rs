@@ -5,3 +5,4 @@ pub(super) mod lenient;
 pub(super) mod options;
 pub mod originals;
 pub(super) mod send;
+pub(crate) mod sentences;

@@ -7,7 +7,7 @@
 //! [`StatusDetails`] are encoded only if they differ from what [`read`] returns. Old data is therefore written back byte for byte.
 
 use super::{MAX_REPLICA_REASON, StatusDetails};
-use crate::{AgentState, Event, EventType, NoteKind, text::sanitize};
+use crate::{AgentState, EventType, NoteKind, text::sanitize};
 
 const RUNNING: &str = "running as process";
 const NOT_SAVED: &str = "its state directory was not saved: ";
@@ -123,9 +123,8 @@ pub fn cancelled_restore(ordinal: u32) -> String {
     format!("replica {ordinal} {NOT_RESTORED}")
 }
 
-/// Whether a stored event reports a cancelled restore.
-pub fn is_cancelled_restore(event: &Event) -> bool {
-    let ordinal = || event.reason.split(' ').nth(1)?.parse().ok();
-    event.what == EventType::Failed
-        && ordinal().is_some_and(|ordinal| event.reason == cancelled_restore(ordinal))
+/// Whether a stored event, or one that a manager of 0.4.0 has sent, reports a cancelled restore.
+pub fn is_cancelled_restore(what: EventType, reason: &str) -> bool {
+    let ordinal = || reason.split(' ').nth(1)?.parse().ok();
+    what == EventType::Failed && ordinal().is_some_and(|ordinal| reason == cancelled_restore(ordinal))
 }

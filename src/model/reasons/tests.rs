@@ -199,7 +199,7 @@ fn a_failure_that_only_ends_like_a_cancelled_restore_is_none() {
         what: EventType::Failed,
         reason: cancelled.into(),
     };
-    assert!(sentences::is_cancelled_restore(&event));
+    assert!(sentences::is_cancelled_restore(event.what, &event.reason));
     event.reason = format!("no such file: {cancelled}");
-    assert!(!sentences::is_cancelled_restore(&event));
+    assert!(!sentences::is_cancelled_restore(event.what, &event.reason));
 }

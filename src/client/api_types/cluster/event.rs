@@ -40,7 +40,7 @@ impl From<&Event> for EventView {
             event: event.what,
             // Events from before cluster version 2 may quote output.
             reason: without_output(&event.reason),
-            restore_cancelled: sentences::is_cancelled_restore(event),
+            restore_cancelled: sentences::is_cancelled_restore(event.what, &event.reason),
         }
     }
 }

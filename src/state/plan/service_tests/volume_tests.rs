@@ -177,7 +177,7 @@ fn a_restore_is_cancelled_if_the_last_save_of_the_volumes_fails() {
         let events = bench.state.events(None).unwrap();
         let is_reported = events
             .iter()
-            .any(|one| crate::model::sentences::is_cancelled_restore(one));
+            .any(|one| crate::model::sentences::is_cancelled_restore(one.what, &one.reason));
         assert_eq!((start.restored_from != 0, is_reported), (is_saved, !is_saved));
         assert_eq!(bench.state.pending_restore(REPLICA), None);
     }
