@@ -87,6 +87,8 @@ async fn bad_input_and_viewers_are_rejected() {
         (value("config", i64::MAX), "too_large"),
         (value("secret", (64 << 10) + 1), "too_large"),
         (json!({"agents": vec![spec("a", 1); 4097]}), "too_large"),
+        // The entries are counted before they are parsed.
+        (json!({"agents": vec![0; 4097]}), "too_large"),
         (json!({"agents": [spec("a", 0)]}), "invalid_spec"),
         (json!({"release_job": {"name": "a"}}), "invalid_spec"),
     ] {

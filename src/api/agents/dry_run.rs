@@ -5,6 +5,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
+use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
     App, Routes,
@@ -57,6 +58,7 @@ pub(crate) async fn dry_run(State(app): State<App>, request: Request) -> Result<
     let tried = run_blocking(move || {
         // The work continues if the caller disconnects, so it holds the permit.
         let _permit = permit;
+        check_lengths(&body)?;
         try_all(&view, body::parse(&body)?)
     });
     tried
@@ -64,13 +66,25 @@ pub(crate) async fn dry_run(State(app): State<App>, request: Request) -> Result<
         .map_err(|_| Problem::new(Code::Internal, "the dry run failed; nothing was changed"))?
 }
 
-fn try_all(view: &View, asked: BatchDryRunRequest) -> Result<Response, Problem> {
+/// Counts the entries before they are parsed, because a parsed spec takes many times the memory of its shortest JSON.
+fn check_lengths(body: &[u8]) -> Result<(), Problem> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Lengths {
+        values: Vec<IgnoredAny>,
+        agents: Vec<IgnoredAny>,
+    }
+    let asked: Lengths = body::parse(body)?;
     if asked.values.len().max(asked.agents.len()) > MAX_BATCH_CHANGES {
         let detail = format!(
             "a dry run takes at most {MAX_BATCH_CHANGES} agents and as many values: split the changes"
         );
         return Err(Problem::new(Code::TooLarge, detail));
     }
+    Ok(())
+}
+
+fn try_all(view: &View, asked: BatchDryRunRequest) -> Result<Response, Problem> {
     let zeros = Bytes::from(vec![0; MAX_PLANNED_CONFIG_BYTES]);
     let values = asked.values.into_iter().map(|value| value_change(value, &zeros));
     let values = values.collect::<Result<Vec<_>, _>>()?;
