@@ -236,7 +236,9 @@ impl Submission {
             // A finished job has no running replica that could lose files.
             Some(_) if matches!(self.source, Source::Job(_)) => {}
             Some(agent) if self.is_change() => {
-                let next = self.parsed();
+                // A project sets only fields that this program knows, and the others are carried over unchanged.
+                let is_project = matches!(self.source, Source::Project { .. });
+                let next = self.parsed().or_else(|| is_project.then(|| self.spec.clone()));
                 Box::pin(discard.check(client, &agent.spec, next.as_ref(), invocation)).await?;
             }
             Some(_) => {}
