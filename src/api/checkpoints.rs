@@ -35,7 +35,7 @@ use crate::{
     state,
 };
 
-/// How long a list waits for digests. Released clients try another manager after 5 s.
+/// How long a list waits for digests. Clients try another manager after 5 s.
 const DIGESTS_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn routes(routes: Routes) -> Routes {

@@ -172,10 +172,10 @@ impl ClientBuilder {
         }
         let tls = trust(self.ca.as_deref())?;
         let http = reqwest::Client::builder()
-            // Without it, managers take this for a released client that rejects unknown fields.
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .use_preconfigured_tls(tls.clone())
-            .no_proxy().dns_resolver(Arc::new(dns::Resolver))
+            .no_proxy()
+            .dns_resolver(Arc::new(dns::Resolver))
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(self.limits.connect)
             .pool_idle_timeout(IDLE)

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// The default time limit for all engines together. Older clients allow 5 s for the whole request.
+/// The default time limit for all engines together. A client that names no limit may wait only 5 s.
 const RESOLVE: Duration = Duration::from_secs(4);
 
 /// The longest limit that a request can ask for.

@@ -18,7 +18,7 @@ use crate::{
     pools::{PoolEngine, PoolError, RegistryLogin},
 };
 
-/// The time limit of a registry while a deploy waits. Older clients allow 5 s for the whole request.
+/// The time limit of a registry while a deploy waits. A client may wait only 5 s for the whole request.
 const REGISTRY: Duration = Duration::from_millis(3500);
 
 /// The same while only a pool waits, and the most that a busy engine gets.

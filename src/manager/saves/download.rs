@@ -1,6 +1,6 @@
 //! Serves incremental saves as tar archives.
 //!
-//! The API lists the SHA-256 of each checkpoint, and released clients verify downloads with it. No runner reads a whole directory to
+//! The API lists the SHA-256 of each checkpoint, and clients verify downloads with it. No runner reads a whole directory to
 //! compute that, so a manager does so on request, and caches the result.
 
 use std::{
