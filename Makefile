@@ -10,9 +10,6 @@ PROFILE = release
 TARGET := $(shell rustc -vV 2>/dev/null | sed -n 's/^host: //p')
 STATIC = -C target-feature=+crt-static
 
-# Packed relocations save each process a megabyte. A C library before 2.36 would not apply them.
-PACKED = $(shell { echo glibc 2.36; getconf GNU_LIBC_VERSION || echo; } | sort -VC && echo -C link-arg=-Wl,-z,pack-relative-relocs)
-
 # The demo and all tiers of tests share one build of the dependencies: see tests/shared_build/Cargo.toml. It is static because
 # the binary is copied into containers, and has a fixed address because tests start thousands of processes.
 DEBUG_CARGO = env -u MAKEFLAGS -u MFLAGS -u CARGO_INCREMENTAL RUSTFLAGS='$(STATIC) -C relocation-model=static' \
@@ -213,7 +210,7 @@ build:
 release:
 	RUSTFLAGS="$(STATIC) -C symbol-mangling-version=v0" \
 		$(CARGO) rustc --release --locked --bin quorate --target $(TARGET) -- \
-		-C link-arg=-Wl,-T,$(CURDIR)/config/release.ld $(PACKED)
+		-C link-arg=-Wl,-T,$(CURDIR)/config/release.ld
 	mkdir -p dist
 	install -s -m 755 target/$(TARGET)/release/quorate dist/
 

@@ -6,7 +6,7 @@
  *
  * Each function has a section of its own, named by its symbol. With `-C symbol-mangling-version=v0` a symbol also names the types
  * that a generic function is made for, each word after its length. The first pattern that matches counts, and what none matches
- * stays in `.text`. A pattern that is wrong or outdated costs memory and nothing else.
+ * stays in `.text`. An outdated pattern only costs memory, so `tests/layout` checks those that name Quorate's own modules.
  */
 SECTIONS {
     .text.rare : {
@@ -16,23 +16,24 @@ SECTIONS {
         *(.text.*5tls12* .text.*7console* .text.*12clap_builder6output*)
     }
     .text.commands : {
-        *(.text.*11quorate_cli* .text.*_3cli[0-9]* .text.*7quorate3dev* .text.*14quorate_client6client*)
+        /* `[0-8]` leaves out the client's `api_types`, which managers use too. */
+        *(.text.*11quorate_cli* .text.*7quorate3dev* .text.*14quorate_client[0-8]*)
         *(.text.*13clap_complete* .text.*11clap_mangen* .text.*11comfy_table* .text.*9indicatif*)
         *(.text.*7reqwest* .text.*serde_json_path*)
     }
     .text.cache : { *(.text.*5redis* .text.*7combine* .text.*15quorate_manager5cache*) }
-    .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*14quorate_engine6engine*) }
+    .text.engine : { *(.text.*7bollard* .text.*13bollard_stubs* .text.*14quorate_engine*) }
     .text.schemas : { *(.text.*6utoipa*) }
     .text.json : { *(.text.*10serde_json*) }
-    .text.api : { *(.text.*11quorate_api3api* .text.*_3api[0-9]* .text.*9api_types*) }
+    .text.api : { *(.text.*11quorate_api* .text.*9api_types*) }
     .text.http : { *(.text.*_2h2* .text.*5hyper* .text.*hyper_util* .text.*4axum* .text.*4http*) }
     .text.manager : {
         *(.text.*8openraft* .text.*4sled* .text.*4imbl* .text.*metrics_exporter* .text.*12metrics_util*)
-        *(.text.*17quorate_consensus9consensus* .text.*13quorate_state5state* .text.*13quorate_state4plan* .text.*15quorate_control7control*)
-        *(.text.*13quorate_model7command* .text.*15quorate_manager7session* .text.*17quorate_consensus5peers* .text.*7quorate4node*)
+        *(.text.*17quorate_consensus* .text.*13quorate_state* .text.*15quorate_control*)
+        *(.text.*13quorate_model7command* .text.*15quorate_manager7session* .text.*7quorate4node*)
     }
     .text.settings : { *(.text.*4toml*) }
-    .text.runner : { *(.text.*14quorate_runner6runner*) }
+    .text.runner : { *(.text.*14quorate_runner*) }
     .text.serving : { *(.text.*_6server[0-9]* .text.*16quorate_security5probe* .text.*16quorate_security9admission* .text.*15quorate_runtime4wire7streams*) }
-    .text.model : { *(.text.*13quorate_model5model*) }
+    .text.model : { *(.text.*13quorate_model*) }
 } INSERT AFTER .text;

@@ -1,6 +1,7 @@
 //! Checks the rules of the source that Cargo cannot enforce: the imports between the modules of one crate, and the size of files.
 
 mod files;
+mod link_order;
 mod tiers;
 
 use std::{
