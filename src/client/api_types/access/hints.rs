@@ -89,6 +89,8 @@ pub fn mark_admin_advice(text: &mut String) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::Path};
+
     use super::*;
 
     #[test]
@@ -118,6 +120,26 @@ mod tests {
                 format!("{advice} (a namespace's token cannot {actions}: ask an admin)")
             );
         }
+    }
+
+    /// A message that is reworded must not silently lose its note.
+    #[test]
+    fn each_phrase_is_in_a_message() {
+        let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
+        let mut unused = Vec::from(PHRASES.map(|(phrase, _)| phrase));
+        while let Some(path) = paths.pop() {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if name.contains("tests") || name == "hints.rs" {
+                continue;
+            }
+            if let Ok(entries) = fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            } else if name.ends_with(".rs") {
+                let text = fs::read_to_string(&path).unwrap();
+                unused.retain(|phrase| !text.contains(phrase));
+            }
+        }
+        assert_eq!(unused, [""; 0]);
     }
 
     #[test]
