@@ -42,6 +42,8 @@ pub use self::{
 };
 
 #[cfg(test)]
+mod batch_tests;
+#[cfg(test)]
 mod namespace_tests;
 #[cfg(test)]
 mod pool_tests;

@@ -1,6 +1,6 @@
 //! Tests of the state machine: what each command may and may not do, and that any sequence of commands preserves the invariants.
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod agents;
 mod bundles;
 mod checkpoints;

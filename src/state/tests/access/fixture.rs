@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-pub(in crate::tests) fn scope(names: &str) -> Scope {
+pub(crate) fn scope(names: &str) -> Scope {
     let names: Vec<NamespaceName> = names.split_whitespace().map(|one| one.parse().unwrap()).collect();
     Scope::try_from(names).unwrap()
 }
@@ -37,15 +37,15 @@ pub(in crate::tests) fn member(names: &str) -> Principal {
     }))
 }
 
-pub(super) fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     text.parse().unwrap()
 }
 
-pub(in crate::tests) fn bundle_id(n: u8) -> BundleId {
+pub(crate) fn bundle_id(n: u8) -> BundleId {
     BundleId(BlobId([n; 32]))
 }
 
-pub(super) fn spec_with(name: &str, mut fields: Value) -> Arc<AgentSpec> {
+pub(crate) fn spec_with(name: &str, mut fields: Value) -> Arc<AgentSpec> {
     fields["name"] = json!(name);
     if fields["command"].is_null() {
         fields["command"] = json!("x");
@@ -53,7 +53,7 @@ pub(super) fn spec_with(name: &str, mut fields: Value) -> Arc<AgentSpec> {
     serde_json::from_value(fields).unwrap()
 }
 
-pub(in crate::tests) fn deploying(id: u64, name: &str, fields: Value) -> Command {
+pub(crate) fn deploying(id: u64, name: &str, fields: Value) -> Command {
     let (id, spec) = (AgentId(id), spec_with(name, fields));
     Command::Agent(AgentCommand::Deploy { id, spec })
 }
@@ -151,7 +151,7 @@ impl StateFixture {
     }
 
     /// Two containers, the namespaces `shop` and `bank`, admin token 1, and token 2 for `shop`.
-    pub(super) fn with_teams() -> Self {
+    pub(crate) fn with_teams() -> Self {
         let mut bench = Self::with_room(2).at_version(3);
         let (fingerprint, version) = ([6; 32], bench.state.authority().version);
         let trust = Command::Cluster(ClusterCommand::TrustCa { fingerprint, version });
@@ -191,7 +191,7 @@ impl StateFixture {
     }
 
     /// Appends one byte to bundle `n`. Without namespaces, an admin does.
-    pub(super) fn append_in(&mut self, names: &str, n: u8, bytes: u64, offset: u64) -> Result {
+    pub(crate) fn append_in(&mut self, names: &str, n: u8, bytes: u64, offset: u64) -> Result {
         let (id, stored) = (bundle_id(n), stored(n));
         let seen = self.state.bundle(id).map(|bundle| bundle.version);
         self.apply_in(
@@ -228,4 +228,9 @@ impl StateFixture {
         self.apply(deleting_inbox(inbox)).unwrap();
         self.state.dead_letters(None).last().unwrap().number
     }
+}
+
+/// Sets the quota of the namespace `shop`.
+pub(crate) fn limit(bench: &mut StateFixture, quota: serde_json::Value) {
+    bench.put_namespace("shop", json!({"quota": quota})).unwrap();
 }

@@ -3,7 +3,7 @@
 mod audit;
 mod authority;
 mod caller_tokens;
-pub(super) mod fixture;
+pub(crate) mod fixture;
 mod namespaces;
 mod quotas;
 mod settings;

@@ -1,13 +1,13 @@
 //! Tests of the quotas of namespaces.
 
-mod batches;
 mod rules;
 mod tables;
 
 use serde_json::json;
 
 use super::fixture::{
-    assert_rejected, bundle_id, deleting_inbox, deploying, desiring, putting_inbox, putting_state, updating,
+    assert_rejected, bundle_id, deleting_inbox, deploying, desiring, limit, putting_inbox, putting_state,
+    updating,
 };
 use crate::{
     command::{AgentEdit, CheckpointCommand, HubCommand, HubOp},
@@ -21,10 +21,6 @@ use crate::{
         *,
     },
 };
-
-fn limit(bench: &mut StateFixture, quota: serde_json::Value) {
-    bench.put_namespace("shop", json!({"quota": quota})).unwrap();
-}
 
 fn usage(bench: &StateFixture) -> NamespaceUsage {
     bench.state.namespace_usage("shop")

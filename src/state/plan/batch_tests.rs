@@ -2,13 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::limit;
 use crate::{
+    fixture::StateFixture,
     plan::{BatchChange, BatchRejection, BatchTrial},
-    tests::{
-        StateFixture,
-        access::fixture::{bundle_id, deploying, name, scope, spec_with},
-    },
+    tests::access::fixture::{bundle_id, deploying, limit, name, scope, spec_with},
 };
 
 fn agent(name: &str, fields: Value) -> BatchChange {
