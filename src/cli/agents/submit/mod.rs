@@ -209,6 +209,15 @@ impl Submission {
         <AgentSpec as Deserialize>::deserialize(&self.wanted).ok()
     }
 
+    /// The spec to review. It is `None` if a field of a newer manager may have changed.
+    fn known_spec(&self) -> Option<AgentSpec> {
+        match self.source {
+            // A project sets only fields that this program knows, and the others are carried over unchanged.
+            Source::Project { .. } => Some(self.spec()),
+            _ => self.parsed(),
+        }
+    }
+
     fn is_change(&self) -> bool {
         self.current_json() != Some(&self.wanted)
     }
@@ -236,9 +245,7 @@ impl Submission {
             // A finished job has no running replica that could lose files.
             Some(_) if matches!(self.source, Source::Job(_)) => {}
             Some(agent) if self.is_change() => {
-                // A project sets only fields that this program knows, and the others are carried over unchanged.
-                let is_project = matches!(self.source, Source::Project { .. });
-                let next = self.parsed().or_else(|| is_project.then(|| self.spec.clone()));
+                let next = self.known_spec();
                 Box::pin(discard.check(client, &agent.spec, next.as_ref(), invocation)).await?;
             }
             Some(_) => {}
@@ -335,5 +342,28 @@ impl Submitted {
     /// What `--wait` waits for.
     pub(crate) fn goal(&self) -> Goal {
         Goal::of(AgentAction::UpdateJson(&self.sent), self.revision)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_project_is_reviewed_despite_fields_of_a_newer_manager() {
+        let spec: AgentSpec = serde_json::from_value(json!({"name": "web", "command": "true"})).unwrap();
+        let mut wanted = json!(spec);
+        wanted["later"] = json!(1);
+        let submission = Submission {
+            source: Source::Project {
+                spec: spec.clone(),
+                sets_replicas: false,
+            },
+            if_version: None,
+            current: None,
+            wanted,
+            spec: spec.clone(),
+        };
+        assert_eq!(submission.known_spec(), Some(spec));
     }
 }
