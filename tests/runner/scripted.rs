@@ -192,8 +192,8 @@ impl Manager {
 
     /// Takes the next session in, with a fence that ends after `fence_after`.
     pub async fn session(&self, fence_after: Duration) -> (Peer, Hello) {
-        // It plays a manager of an earlier release.
-        self.session_in(11, fence_after).await
+        // It plays a manager of 0.4.0.
+        self.session_in(14, fence_after).await
     }
 
     /// The same in a chosen version of the protocol.
