@@ -28,6 +28,10 @@ def has_ascending_windows(body):
     return suspect < min(lost, self_stop) and lost <= fence and self_stop * 5 <= fence * 4
 
 
+def specs_of(dry_run):
+    return [*dry_run.get("agents", []), *filter(None, [dry_run.get("release_job")])]
+
+
 def goes_together(operation, body):
     """Whether the fields of a body that are fine by themselves are so beside each other."""
     if operation == "liveness.set":
@@ -35,9 +39,8 @@ def goes_together(operation, body):
     if operation in ("agents.deploy", "agents.update"):
         return "command" in body or body.get("image") is not None
     if operation == "agents.dry_run":
-        specs = [*body.get("agents", []), *filter(None, [body.get("release_job")])]
         is_small = all(value["bytes"] <= 65536 for value in body.get("values", []))
-        return is_small and all(goes_together("agents.deploy", spec) for spec in specs)
+        return is_small and all(goes_together("agents.deploy", spec) for spec in specs_of(body))
     if operation in ("pools.create", "pools.update"):
         return bool(body["engines"]) and body.get("min", 0) <= body["max"]
     if operation in ("dead_letters.resend", "dead_letters.purge"):
@@ -115,6 +118,10 @@ def before_call(context, case, kwargs):
         selection["selector"] = "zone=a"
     if is_valid(case) and isinstance(selection, str) and selection:
         case.body = {**case.body, "containers": "zone=a"}
+    if is_valid(case) and case.operation.definition.raw["operationId"] == "agents.dry_run":
+        for spec in specs_of(case.body):
+            if spec.get("constraints"):
+                spec["constraints"] = "zone=a"
     for name in ("If-Match", "If-None-Match"):
         tag = (case.headers or {}).get(name)
         if is_valid(case) and tag is not None and tag.isdigit():
