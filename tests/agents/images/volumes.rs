@@ -177,7 +177,10 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     stage
         .fails(&apply, 1, "has written: /settings, /src/made\n")
         .await;
-    stage.ok(&format!("{apply} --ignore-unsupported")).await;
+    stage
+        .fails(&format!("{apply} --ignore-unsupported"), 1, "has written")
+        .await;
+    stage.ok(&format!("{apply} --discard-data")).await;
     fixture.prints(&web, "has one two").await;
     assert_eq!(exec("cat /uploads/list /src/page").await, "one\nedited\n");
 
