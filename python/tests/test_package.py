@@ -288,7 +288,8 @@ class Operators(unittest.TestCase):
         self.assertEqual(client.mailboxes("py-small")[0]["waiting"], 1100)
         self.assertGreaterEqual(client.stats()["waiting"], 1100)
         inbox.delete()
-        self.assertEqual(len(client.dead_letters("py-small")), 1100)
+        # One log entry turns at most 1,024 messages into dead letters, and the leader proposes the rest afterwards.
+        until("all messages are dead letters", lambda: len(client.dead_letters("py-small")) == 1100)
         self.assertEqual(client.purge_dead_letters(all=True, name="py-small"), 1100)
 
     def test_a_mailbox_is_purged(self) -> None:
