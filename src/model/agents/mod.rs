@@ -3,6 +3,7 @@
 
 pub(super) mod agent;
 pub(super) mod constraints;
+mod defaults;
 pub(super) mod dependency;
 mod draining;
 pub(super) mod emergency;

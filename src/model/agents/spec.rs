@@ -204,8 +204,8 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 32)]
     pub depends_on: Vec<Dependency>,
-    /// Keeps the files that the program writes. `quorate deploy` sets this field for a new service with one replica. An update or a
-    /// rollback that omits it leaves it unchanged.
+    /// Keeps the files that the program writes. The managers set it for a new exclusive agent, unless that has a standby, or a
+    /// `checkpoint` without `directory`. An update or a rollback that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Box<FilesPolicy>>,
     /// Starts each replica of a job at most once per run. If it is interrupted, it fails with an unknown outcome. By default an

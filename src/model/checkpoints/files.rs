@@ -59,6 +59,16 @@ impl Default for FilesPolicy {
     }
 }
 
+impl FilesPolicy {
+    /// The policy of `--keep-files=false`.
+    pub fn off() -> Box<Self> {
+        Box::new(Self {
+            keep: false,
+            ..Self::default()
+        })
+    }
+}
+
 impl AgentSpec {
     /// Its `files`, unless they are turned off.
     pub fn files_policy(&self) -> Option<&FilesPolicy> {

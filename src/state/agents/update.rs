@@ -92,7 +92,11 @@ impl State {
     }
 
     fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
-        let spec = self.with_retention(Some(&known.spec), with_files_of(&known.spec, spec));
+        let mut spec = with_files_of(&known.spec, spec);
+        if self.is_v5() {
+            Arc::make_mut(&mut spec).inherit_defaults(&known.spec);
+        }
+        let spec = self.with_retention(Some(&known.spec), spec);
         if spec == known.spec {
             return Ok(());
         }

@@ -125,7 +125,11 @@ impl<'a> BatchTrial<'a> {
         let found = self.state.find_agent_in(self.scope, &spec.name);
         let known = found.filter(|agent| agent.spec.name == spec.name).cloned();
         let current = known.as_ref().map(|agent| &*agent.spec);
-        let spec = Arc::new(with_assumed_image(spec.clone(), current));
+        let mut spec = spec.clone();
+        if current.is_none() {
+            spec.add_defaults(self.state.cluster_version());
+        }
+        let spec = Arc::new(with_assumed_image(spec, current));
         for id in spec.stored_bundle_ids() {
             self.state.assume_uploaded(self.scope, id);
         }

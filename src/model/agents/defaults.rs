@@ -1,0 +1,118 @@
+//! The safe defaults that the managers write into the spec of a new agent.
+//!
+//! A stored spec keeps its meaning, so an absent field cannot begin to mean something else. Instead, the API writes each default
+//! into the spec when the agent is created, and apply carries it over to any later spec that omits it. An agent from an earlier
+//! release lacks it until its owner turns it on.
+//!
+//! To add a default, append an entry to [`DEFAULTS`].
+
+use crate::{AgentSpec, Handover, Versions};
+
+/// One setting that new agents get without asking for it.
+struct SafeDefault {
+    /// The first cluster version at which it is written.
+    since: u16,
+    /// The arguments of `quorate agent update` that turn it on.
+    flag: &'static str,
+    /// Writes it into a spec that suits it and does not state the setting. It sees the defaults that come before it.
+    add: fn(&mut AgentSpec),
+    /// Copies the setting from the agent's current spec, if the next one omits it. Apply calls this, so a change after a release
+    /// needs a new cluster version.
+    inherit: fn(&mut AgentSpec, &AgentSpec),
+}
+
+const DEFAULTS: &[SafeDefault] = &[SafeDefault {
+    since: Versions::FLOOR,
+    flag: "--keep-files",
+    add: keep_files,
+    inherit: AgentSpec::inherit_files,
+}];
+
+fn keep_files(spec: &mut AgentSpec) {
+    // Only one of two overlapping copies would be saved, and a standby starts before its files could be restored.
+    let has_one_copy = !spec.may_overlap() && spec.handover == Handover::Cold;
+    // Such a program saves its own state, and its checkpoint would become one file of an archive.
+    let saves_itself = spec.checkpoint.is_some_and(|policy| !policy.directory);
+    if has_one_copy && !saves_itself {
+        spec.files.get_or_insert_default();
+    }
+}
+
+impl AgentSpec {
+    /// Completes the spec of a new agent with the defaults that a cluster of this version supports.
+    pub fn add_defaults(&mut self, cluster_version: u16) {
+        for default in DEFAULTS.iter().filter(|one| one.since <= cluster_version) {
+            (default.add)(self);
+        }
+    }
+
+    /// Completes the next spec of an agent with those of its `current` settings that have a default. It adds no default.
+    pub fn inherit_defaults(&mut self, current: &Self) {
+        for default in DEFAULTS {
+            (default.inherit)(self, current);
+        }
+    }
+
+    /// The arguments of `quorate agent update` that turn on the defaults which this spec would get if its agent were new.
+    pub fn missing_defaults(&self) -> Vec<&'static str> {
+        let mut spec = self.clone();
+        let mut flags = Vec::new();
+        for default in DEFAULTS {
+            let before = spec.clone();
+            (default.add)(&mut spec);
+            if spec != before {
+                flags.push(default.flag);
+            }
+        }
+        flags
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn spec(mut fields: Value) -> AgentSpec {
+        fields["name"] = json!("app");
+        fields["command"] = json!("true");
+        serde_json::from_value(fields).unwrap()
+    }
+
+    fn created(fields: Value) -> AgentSpec {
+        let mut spec = spec(fields);
+        spec.add_defaults(Versions::of_managers().highest());
+        spec.check().unwrap();
+        spec
+    }
+
+    #[test]
+    fn every_new_exclusive_agent_keeps_its_files() {
+        for (fields, keeps) in [
+            (json!({}), true),
+            (json!({"replicas": 3}), true),
+            (json!({"kind": "job"}), true),
+            (json!({"kind": "job", "schedule": {"cron": "0 3 * * *"}}), true),
+            (json!({"checkpoint": {"directory": true}}), true),
+            (json!({"checkpoint": {}}), false),
+            (json!({"handover": "standby"}), false),
+            (json!({"on_disconnect": "at_least_once"}), false),
+            (json!({"files": {"keep": false}}), false),
+        ] {
+            assert_eq!(created(fields.clone()).keeps_files(), keeps, "{fields}");
+            let is_missing = spec(fields.clone()).missing_defaults().contains(&"--keep-files");
+            assert_eq!(is_missing, keeps, "{fields}");
+        }
+    }
+
+    #[test]
+    fn the_same_spec_again_changes_neither_a_new_agent_nor_an_old_one() {
+        for current in [created(json!({})), spec(json!({}))] {
+            let mut next = spec(json!({}));
+            next.inherit_defaults(&current);
+            assert_eq!(next, current);
+        }
+        assert!(created(json!({})).missing_defaults().is_empty());
+    }
+}
