@@ -104,8 +104,9 @@ impl FilterFailure<'_> {
             }
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::AwaitsReboot => "wait: it moves within a few minutes if its container does not return",
-            Self::OldRunner | Self::RunnerBefore03 | Self::RunnerBefore04 => {
-                "upgrade the runner in one of them"
+            Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
+            Self::RunnerBefore04 => {
+                "upgrade the runner in one of them; a new agent that needs no files can have `--keep-files=false`"
             }
         }
     }
@@ -149,7 +150,7 @@ impl FilterFailure<'_> {
                 format!("{n} {does} not have its state directory, whose machine is reconnecting")
             }
             Self::RunnerBefore04 => format!(
-                "{n} {has} a runner older than 0.4, which cannot read its saves or enforce `at_most_once`"
+                "{n} {has} a runner older than 0.4, which cannot keep its files or enforce `at_most_once`"
             ),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {

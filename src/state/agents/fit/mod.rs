@@ -33,6 +33,8 @@ pub struct Needs<'a> {
     pub image: Option<&'a str>,
     /// The digest of that image, if the spec records one.
     pub image_digest: Option<&'a str>,
+    /// Whether the runner must be able to keep files.
+    pub keeps_files: bool,
 }
 
 impl<'a> Needs<'a> {
@@ -43,6 +45,7 @@ impl<'a> Needs<'a> {
             constraints: &spec.constraints,
             image: spec.image.as_deref(),
             image_digest: spec.image_digest.as_deref(),
+            keeps_files: spec.keeps_files(),
         }
     }
 }
@@ -253,7 +256,8 @@ const LEFT: [Filter; 1] = [room];
 pub fn check<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     open(offer.container)?;
     suited(needs, offer)?;
-    left(needs, offer)
+    left(needs, offer)?;
+    runner(needs, offer)
 }
 
 /// The first part of [`check`]: whether the container takes agents at all.
@@ -272,12 +276,23 @@ pub fn suited<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailur
     SUITED.iter().try_for_each(|filter| filter(needs, offer))
 }
 
-/// The last part of [`check`]: whether what placements use up is left.
+/// The third part of [`check`]: whether what placements use up is left.
 ///
 /// # Errors
 /// The first filter that says no.
 pub fn left<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
     LEFT.iter().try_for_each(|filter| filter(needs, offer))
+}
+
+/// The last part of [`check`]: whether the runner can keep the agent's files.
+///
+/// # Errors
+/// The runner is too old.
+pub fn runner<'a>(needs: Needs<'a>, offer: Offer<'a>) -> Result<(), FilterFailure<'a>> {
+    if needs.keeps_files && !offer.container.capabilities.is_0_4_or_later() {
+        return Err(FilterFailure::RunnerBefore04);
+    }
+    Ok(())
 }
 
 fn state(container: &Container) -> Result<(), FilterFailure<'_>> {

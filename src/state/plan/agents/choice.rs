@@ -34,7 +34,8 @@ pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
         || state.namespace_of(&spec.name).is_some()
         || !spread_keys(spec).is_empty()
         || spec.needs_new_runner()
-        || spec.keeps_files()
+        // A replica prefers the container with its files, and has none before its first placement.
+        || spec.keeps_files() && agent.replicas.iter().any(|replica| replica.epoch > 0)
         || state.has_new_saves(agent.id)
         || !spec.depends_on.is_empty()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())

@@ -30,6 +30,7 @@ pub(in crate::plan) struct OwnedKey {
     constraints: Constraints,
     image: Option<String>,
     image_digest: Option<String>,
+    keeps_files: bool,
     strategy: Strategy,
 }
 
@@ -40,6 +41,7 @@ impl OwnedKey {
             constraints: spec.constraints.clone(),
             image: spec.image.clone(),
             image_digest: spec.image_digest.clone(),
+            keeps_files: spec.keeps_files(),
             strategy: spec.strategy,
         }
     }
@@ -50,6 +52,7 @@ impl OwnedKey {
             constraints: &self.constraints,
             image: self.image.as_deref(),
             image_digest: self.image_digest.as_deref(),
+            keeps_files: self.keeps_files,
         }
     }
 
@@ -103,6 +106,7 @@ impl<'a> Class<'a> {
         let host = fleet.host(at);
         fit::suited(needs, host.offer()).ok()?;
         fit::left(needs, host.offer()).ok()?;
+        fit::runner(needs, host.offer()).ok()?;
         Some(Entry {
             score: score(strategy, host),
             at,

@@ -67,7 +67,10 @@ pub(in crate::plan) fn reason<'a>(needs: Needs<'a>, fleet: &Fleet<'a>) -> String
     let mut refusals = fleet.closed().clone();
     for (_, host) in fleet.hosts() {
         let offer = host.offer();
-        if let Err(why) = fit::suited(needs, offer).and_then(|()| fit::left(needs, offer)) {
+        if let Err(why) = fit::suited(needs, offer)
+            .and_then(|()| fit::left(needs, offer))
+            .and_then(|()| fit::runner(needs, offer))
+        {
             refusals.add(why);
         }
     }

@@ -362,3 +362,30 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
     let told: Vec<_> = told.collect();
     assert_eq!(told, ["room", "constraints", "room", "health", "cordon", "state"]);
 }
+
+#[test]
+fn new_agents_that_keep_files_wait_together_for_a_runner_that_can() {
+    let mut bench = StateFixture::default();
+    let connect = |bench: &mut StateFixture, id: u64, version: &str| {
+        bench.enroll(id, &format!("c{id}"), None).unwrap();
+        let mut command = bench.connecting(id, 1, None, Resources::default());
+        if let Command::Container(ContainerCommand::Connect { capabilities, .. }) = &mut command {
+            capabilities.runner = version.into();
+        }
+        bench.apply(command).unwrap();
+    };
+    connect(&mut bench, 1, "0.3.0");
+    for id in 1..=3 {
+        bench
+            .deploy(id, |spec| spec.files = Some(Box::default()))
+            .unwrap();
+    }
+    let plan = place(&bench.state, 100);
+    assert_eq!((plan.bindings.len(), plan.looked_at), (0, 1));
+    assert!(
+        plan.waiting[0].reason.contains("cannot keep its files"),
+        "{plan:?}"
+    );
+    connect(&mut bench, 2, "0.4.0");
+    assert_eq!(chosen(&place(&bench.state, 100)), [(1, 2), (2, 2), (3, 2)]);
+}

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::filter_summary::FilterSummary;
+use super::{choice::is_particular, filter_summary::FilterSummary};
 use crate::{
     State,
     fit::{FeasibilityChecker, FilterFailure, Needs},
@@ -59,7 +59,7 @@ impl<'a> Waits<'a> {
             + spec.ports.len()
             + spec.depends_on.len()
             + agent.withdrawn.len()
-            + usize::from(spec.has_saves())
+            + usize::from(spec.has_saves() && is_particular(self.state, agent))
             + usize::from(spec.container.is_some() || spec.image.is_some() && spec.replicas > 1);
         let namespace = self.state.namespace_of(&spec.name).map(|one| &one.name);
         let shared = (company == 0).then(|| (Needs::of(spec), namespace));
