@@ -40,6 +40,14 @@ pub(crate) struct AgentIdentity {
 /// The variables with the name of an agent's user.
 const USER_VARIABLES: [&str; 2] = ["USER", "LOGNAME"];
 
+/// The variables that replace directories below `$HOME`: <https://specifications.freedesktop.org/basedir-spec/latest/>.
+const XDG_HOMES: [&str; 4] = [
+    "XDG_CACHE_HOME",
+    "XDG_CONFIG_HOME",
+    "XDG_DATA_HOME",
+    "XDG_STATE_HOME",
+];
+
 /// What a container gives its agents, as its runner has it.
 pub(crate) struct Inherited {
     env: Vec<(String, OsString)>,
@@ -111,7 +119,11 @@ impl Inherited {
         let dir = spec.working_dir.as_ref().map(PathBuf::from).or(self.dir.clone());
         launch.dir = dir.unwrap_or_else(|| place.dir.clone());
         launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
-        if place.confinement.user.is_some() || launch.variable("HOME").is_none() {
+        if spec.keeps_home() {
+            // A program would write to these directories of the runner's user, where nothing is saved.
+            launch.env.retain(|(key, _)| !XDG_HOMES.contains(&key.as_str()));
+        }
+        if spec.keeps_home() || place.confinement.user.is_some() || launch.variable("HOME").is_none() {
             launch.env.push(("HOME".into(), place.dir.into()));
         }
         if let Some(account) = place.confinement.user {
@@ -359,7 +371,11 @@ mod tests {
             own_user: None,
         };
         let inherited = Inherited {
-            env: vec![("KEY".into(), "the container's".into())],
+            env: vec![
+                ("KEY".into(), "the container's".into()),
+                ("HOME".into(), "/home/runner".into()),
+                ("XDG_DATA_HOME".into(), "/home/runner/data".into()),
+            ],
             dir: None,
         };
         inherited
@@ -385,13 +401,27 @@ mod tests {
         assert_eq!(last("QUORATE_AGENT_ID"), Some(AgentId(1).to_string()));
         assert_eq!(last("QUORATE_REPLICA").as_deref(), Some("1"));
         assert_eq!(last("QUORATE_PLACEMENT"), Some(PlacementId(3).to_string()));
-        assert_eq!(last("HOME").as_deref(), home.path().to_str());
+        assert_eq!(last("HOME").as_deref(), Some("/home/runner"));
         assert_eq!(last("KEY").as_deref(), Some("the container's"));
         let clean = AgentSpec {
             clean_env: true,
             ..spec("sh")
         };
-        assert_eq!(try_launch(&clean, home.path()).unwrap().variable("KEY"), None);
+        let clean = try_launch(&clean, home.path()).unwrap();
+        assert_eq!(clean.variable("KEY"), None);
+        assert_eq!(clean.variable("HOME").unwrap(), home.path());
+    }
+
+    #[test]
+    fn an_agent_that_keeps_files_has_its_own_home_without_a_user_of_its_own() {
+        let home = tempfile::tempdir().unwrap();
+        let kept = AgentSpec {
+            files: Some(Box::default()),
+            ..spec("sh")
+        };
+        let launch = try_launch(&kept, home.path()).unwrap();
+        assert_eq!(launch.variable("HOME").unwrap(), home.path());
+        assert_eq!(launch.variable("XDG_DATA_HOME"), None);
     }
 
     #[test]
