@@ -28,6 +28,10 @@ pub(crate) struct Draft {
     saved_blocks: HashMap<BlockId, u32>,
     spool: Spool,
     spool_path: PathBuf,
+    /// Set while the managers have an empty save in place of the tree. It has the blocks that they lack.
+    withheld: Option<HashMap<BlockId, Vec<u8>>>,
+    /// Whether the last delta has the entries that were withheld.
+    ends_withholding: bool,
 }
 
 impl Draft {
@@ -44,6 +48,8 @@ impl Draft {
             saved_blocks,
             spool: Spool::default(),
             spool_path,
+            withheld: None,
+            ends_withholding: false,
         }
     }
 
@@ -76,12 +82,48 @@ impl Draft {
         true
     }
 
+    /// Whether the managers' latest save has no entry, or there is none.
+    pub(crate) fn follows_empty_save(&self) -> bool {
+        let is_new = |path: &Arc<Path>| self.saved_entries.contains_key(path);
+        self.withheld.is_some()
+            || self.saved_entries.values().all(Option::is_none)
+                && self.tree.entries().all(|(path, _)| is_new(path))
+    }
+
+    /// As [`Self::take_delta`], but the delta is empty, and the next one has the whole tree. The latest save must be empty.
+    pub(crate) fn withhold(&mut self) -> io::Result<Delta> {
+        let spool = mem::take(&mut self.spool);
+        let withheld = self.withheld.get_or_insert_default();
+        self.ends_withholding = false;
+        for id in self.tree.entries().flat_map(|(_, entry)| entry.blocks()) {
+            if let Some((_, size)) = spool.places.get(id) {
+                let mut block = vec![0; *size];
+                spool.read(id, &mut block)?;
+                withheld.insert(*id, block);
+            }
+        }
+        Ok(Delta::default())
+    }
+
     /// Takes the changes. [`Self::commit`] or [`Self::discard`] must follow before the draft is changed again.
     pub(crate) fn take_delta(&mut self) -> io::Result<Delta> {
-        let (spool, mut layout, mut added) = (mem::take(&mut self.spool), Layout::default(), HashSet::new());
+        let mut spool = mem::take(&mut self.spool);
+        for (id, block) in self.withheld.iter().flatten() {
+            spool.add(*id, block, &self.spool_path)?;
+        }
+        self.ends_withholding = true;
+        let changes: BTreeMap<&Arc<Path>, Option<&Entry>> = match self.withheld {
+            Some(_) => self.tree.entries().map(|(path, _)| (path, None)).collect(),
+            None => self
+                .saved_entries
+                .iter()
+                .map(|(path, saved)| (path, saved.as_ref()))
+                .collect(),
+        };
+        let mut layout = Layout::default();
+        let mut added = HashSet::new();
         // The spool may also have blocks that a later read of their file has replaced.
-        for id in self
-            .saved_entries
+        for id in changes
             .keys()
             .filter_map(|path| self.tree.get(path))
             .flat_map(Entry::blocks)
@@ -91,8 +133,8 @@ impl Draft {
             }
         }
         layout.end_segment_over(MAX_BATCHED_BYTES as usize);
-        for (path, saved) in &self.saved_entries {
-            layout.add_change(path, saved.as_ref(), self.tree.get(path));
+        for (path, saved) in changes {
+            layout.add_change(path, saved, self.tree.get(path));
         }
         let segments = layout
             .finish()
@@ -104,6 +146,9 @@ impl Draft {
 
     /// Records that the tree is now the latest save.
     pub(crate) fn commit(&mut self) {
+        if self.ends_withholding {
+            self.withheld = None;
+        }
         for (path, saved) in mem::take(&mut self.saved_entries) {
             let [old, new] =
                 [saved.as_ref(), self.tree.get(&path)].map(|entry| entry.map_or(&[][..], Entry::blocks));
@@ -136,6 +181,7 @@ impl Draft {
 }
 
 /// The segments that lead from one save to the next.
+#[derive(Default)]
 pub(crate) struct Delta {
     segments: Vec<Template>,
     spool: Spool,

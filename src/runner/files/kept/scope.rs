@@ -180,7 +180,7 @@ impl Scope {
                 .is_some_and(|(mut tag, _)| tag.read_exact(&mut start).is_ok() && start == CACHE_SIGNATURE)
     }
 
-    fn original(&self, path: &Path) -> Option<&Original> {
+    pub(crate) fn original(&self, path: &Path) -> Option<&Original> {
         self.index.get(below(path, CODE)?)
     }
 

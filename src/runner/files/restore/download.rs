@@ -50,6 +50,7 @@ pub(crate) async fn to_file(
     let (remote, tree) = RemoteSave::open(services, placement, save).await?;
     let own = Path::new(SAVED_FILES).join(local_checkpoint::FILE);
     let own_size = match tree.get(&own) {
+        _ if is_plain && tree.entries().next().is_none() => return Ok(false),
         _ if !is_plain || tree.get(SAVED_FILES.as_ref()).is_none() => None,
         Some(entry @ Entry::File(_)) => Some(entry.size()),
         _ => return Ok(false),

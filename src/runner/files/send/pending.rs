@@ -1,14 +1,18 @@
 //! A cut on its way to the managers.
 
-use std::{io, sync::Arc, time::Instant};
+use std::{io, path::Path, sync::Arc, time::Instant};
 
 use crate::{
     files::{
         cut::{Tracker, draft::Delta},
-        kept::index,
+        kept::{
+            CODE, HOME, REPLACED, SAVED_FILES,
+            index::{self, Original},
+            scope::Scope,
+        },
     },
     model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES},
-    save_format::Entry,
+    save_format::{Entry, Tree},
 };
 
 /// A cut that the managers have not confirmed.
@@ -26,7 +30,17 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) fn take(tracker: &mut Tracker, taken: Instant) -> io::Result<Self> {
-        let delta = tracker.scanner.draft.take_delta()?;
+        let (scope, draft) = (&tracker.scanner.scope, &mut tracker.scanner.draft);
+        // A start from an empty save creates the same entries again, so a replica that has written nothing needs no blob.
+        let is_untouched = draft
+            .tree()
+            .entries()
+            .all(|(path, entry)| is_prepared(scope, path, entry));
+        let (delta, bytes) = if is_untouched && draft.follows_empty_save() {
+            (draft.withhold()?, Tree::default().archive_bytes())
+        } else {
+            (draft.take_delta()?, draft.tree().archive_bytes())
+        };
         let (batched, count) = match delta.sizes()[..] {
             [size] if size <= MAX_BATCHED_BYTES as usize => (Some(size as u32), 0),
             ref sizes => (None, sizes.len()),
@@ -45,11 +59,21 @@ impl Pending {
             batched,
             save: Blob {
                 id: BlobId(rand::random()),
-                bytes: tracker.scanner.draft.tree().archive_bytes(),
+                bytes,
             },
             taken,
             oldest_write: tracker.unsaved_since().unwrap_or(taken),
             missed: tracker.scanner.missed,
         })
     }
+}
+
+/// Whether an entry is as the runner prepares it before the first start.
+fn is_prepared(scope: &Scope, path: &Path, entry: &Entry) -> bool {
+    let Entry::Directory { mode, .. } = entry else {
+        return index::is_saved_at(path);
+    };
+    let is_top = |inner: &Path| ["", CODE, HOME, REPLACED].map(Path::new).contains(&inner);
+    path.strip_prefix(SAVED_FILES).is_ok_and(is_top)
+        || *mode == 0o755 && scope.original(path) == Some(&Original::Directory)
 }
