@@ -8,7 +8,7 @@ use std::{
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::{activity, managers, settings, snapshot, topology};
+use super::{activity, finalize, managers, settings, snapshot, topology};
 use crate::{
     CliError, Context,
     access::{audit, authority, join_token},
@@ -17,7 +17,7 @@ use crate::{
         listing::{Labelled, Listing},
         removal,
     },
-    client::types::{BreakerView, CacheView, Check, CheckSet, ClusterStatus, Finalized},
+    client::types::{BreakerView, CacheView, Check, CheckSet, ClusterStatus},
     containers::container::condition,
     liveness,
     migrations::drain,
@@ -51,7 +51,8 @@ pub enum ClusterCommand {
         #[arg(long)]
         to: Option<ManagerId>,
     },
-    /// Finalize an upgrade once all managers run the new version; older versions cannot rejoin afterwards
+    /// Finalize an upgrade once all managers run the new version; older versions cannot rejoin afterwards. Lists the
+    /// agents that lack the defaults of new ones
     Finalize(ConfirmArgs),
     /// Remove a manager permanently; rejected if that would lose the quorum or the only copy of a checkpoint or message
     RemoveManager {
@@ -254,15 +255,7 @@ pub(crate) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), C
             let changed = client.transfer_leadership(to).await?;
             output.changed("leadership was transferred", &changed)
         }
-        ClusterCommand::Finalize(sure) => {
-            sure.warn(
-                "The cluster will move to the newest version that all managers support. \
-                 Older versions cannot rejoin afterwards.",
-            )
-            .await?;
-            let finalized = client.finalize().await?;
-            output.print_result(&finalized_as(&finalized), &finalized)
-        }
+        ClusterCommand::Finalize(sure) => finalize::run(context, sure).await,
         ClusterCommand::RemoveManager { id, force, sure } => {
             sure.ask(async || removal::of_manager(client, id).await).await?;
             let changed = managers::remove(client, id, force).await?;
@@ -291,15 +284,6 @@ pub(crate) async fn run(context: &Context, verb: ClusterCommand) -> Result<(), C
         ClusterCommand::Init(asked) => init(&asked, output),
         // These are taken care of before a client is made.
         ClusterCommand::Recover(_) | ClusterCommand::UpgradeData(_) | ClusterCommand::Snapshot(_) => Ok(()),
-    }
-}
-
-fn finalized_as(finalized: &Finalized) -> String {
-    let Finalized { version, before, .. } = finalized;
-    if version == before {
-        format!("the cluster is already at version {version}, the newest that all managers support")
-    } else {
-        format!("the cluster is finalized: upgraded from version {before} to version {version}")
     }
 }
 

@@ -4,6 +4,7 @@ pub(super) mod activity;
 pub(super) mod backup;
 pub(super) mod commands;
 pub(super) mod events;
+mod finalize;
 mod managers;
 mod settings;
 pub(super) mod setup;
