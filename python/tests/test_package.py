@@ -144,7 +144,7 @@ class Agents(unittest.TestCase):
         def latest() -> Any:
             return client.api("GET", f"agents/py-reporter/checkpoints/{checkpoints('py-reporter')[-1]['version']}")
 
-        client.deploy(probe("reporter"))
+        client.deploy(probe("reporter", checkpoint={}))
         ask("py-reporter")
         client.api("POST", "agents/py-reporter/pause")
         until("it has stopped", lambda: client.agent("py-reporter")["container"] is None)

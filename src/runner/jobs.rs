@@ -35,6 +35,7 @@ use super::{
 use crate::{
     backoff::Backoff,
     connection::reason::Reason,
+    files::kept::local_checkpoint,
     machine::boot_id,
     model::{
         AgentState, CallResponse, ContainerId, Generation, PlacementId, ReplicaId, Revision, RunnerCall,
@@ -240,7 +241,14 @@ impl Actor {
     /// completed its work or abandoned it, so neither a success nor another attempt would be right.
     pub(super) fn after_clean_stop(&self) -> Option<ProcessEnd> {
         let order = self.orders.borrow();
-        let continues = order.spec.expects_interruption() || order.checkpoint.is_some();
+        // Files are kept by default, so a save does not show that a program can resume its work. A checkpoint of its own does.
+        let has_checkpoint = if order.spec.keeps_files() {
+            let files = self.context.facilities.state.files(self.replica);
+            files.join(local_checkpoint::FILE).exists()
+        } else {
+            order.checkpoint.is_some()
+        };
+        let continues = order.spec.expects_interruption() || has_checkpoint;
         (order.spec.is_job() && !continues)
             .then(|| ProcessEnd::Unknown("exited with status 0 after it was told to stop".into()))
     }

@@ -79,7 +79,12 @@ async fn files_follow_a_replica_through_a_crash_a_move_and_a_killed_container() 
         .arg(archive)
         .output()
         .unwrap();
-    assert_eq!(listed.stdout, b"link\nlog\nsub\nsub/big\nsub/mine\nsum\n");
+    let kept_files = ".quorate-files\n.quorate-files/home\n.quorate-files/replaced\n";
+    let listed = String::from_utf8(listed.stdout).unwrap();
+    assert_eq!(
+        listed.replace(kept_files, ""),
+        "link\nlog\nsub\nsub/big\nsub/mine\nsum\n"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,9 +23,12 @@ async fn agents_are_deployed_stopped_and_deleted() {
         (agent.id.to_string(), agent.version),
         (created.id.clone(), created.version)
     );
+    let mut stored = web.clone();
+    stored.add_defaults(u16::MAX);
+    assert!(stored.keeps_files());
     assert_eq!(
         (agent.state, agent.container, &*agent.spec),
-        (AgentState::Pending, None, &web)
+        (AgentState::Pending, None, &stored)
     );
     assert_eq!(client.agent(&created.id).await.unwrap(), agent);
     assert_eq!(

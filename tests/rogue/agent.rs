@@ -57,7 +57,7 @@ fn agent(name: &str, container: &str, password: &str, script: &str, args: &[Stri
     all.extend_from_slice(args);
     serde_json::from_value(serde_json::json!({
         "name": name, "command": "sh", "args": all, "constraints": format!("box={container}"),
-        "env": {"PASSWORD": password},
+        "env": {"PASSWORD": password}, "files": {"keep": false},
     }))
     .unwrap()
 }

@@ -7,7 +7,7 @@ use quorate_client::{
     types::{AgentView, ContainerView},
 };
 use quorate_model::{
-    AgentId, AgentState, ContainerState, IncarnationClaim, Versions,
+    AgentId, AgentState, ContainerState, FilesPolicy, IncarnationClaim, Versions,
     session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL},
 };
 use quorate_runtime::{
@@ -95,7 +95,9 @@ impl Manager {
 
     /// Deploys `agent-{number}`.
     pub async fn deploy(&self, number: u64, script: &str) -> AgentId {
-        let spec = shell(number, 0, script).spec;
+        let mut spec = shell(number, 0, script).spec;
+        // The tests read the script's files in the placement's directory.
+        spec.files = Some(FilesPolicy::off());
         let made = self.client.deploy_agent(&spec).await.unwrap();
         made.id.parse().unwrap()
     }

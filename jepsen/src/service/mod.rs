@@ -78,6 +78,8 @@ pub fn spec(files: &AgentFiles, name: &str, version: &str) -> Result<AgentSpec, 
         NOTES | DRAFTS => spec["checkpoint"] = json!({"directory": true, "every_seconds": 3}),
         _ => {}
     }
+    // The `files` workloads cover kept files.
+    spec["files"] = json!({"keep": false});
     serde_json::from_value(spec)
 }
 

@@ -77,7 +77,7 @@ fn spec(ctx: &WorkloadContext, name: &str) -> Result<AgentSpec, serde_json::Erro
     };
     serde_json::from_value(json!({
         "name": name, "command": command, "args": words, "restart": "always", "stop_grace_seconds": 2,
-        "handover": handover,
+        "handover": handover, "files": {"keep": false},
     }))
 }
 

@@ -1,5 +1,6 @@
 //! The `/api/v1/agents` endpoints: list, inspect, deploy, update and delete agents (the workloads that Quorate runs).
 
+mod defaults;
 pub(super) mod dry_run;
 pub(super) mod emergency;
 mod images;

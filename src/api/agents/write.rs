@@ -10,7 +10,7 @@ use axum::{
 use bytes::Bytes;
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::{images::with_digest, read::explanation};
+use super::{defaults::with_defaults, images::with_digest, read::explanation};
 use crate::{
     App, Routes,
     api_types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
@@ -35,7 +35,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// Deploy an agent
 ///
-/// Its replicas are placed as soon as containers have capacity for them.
+/// Its replicas are placed as soon as containers have capacity for them. The managers write safe defaults, such as `files`, into the spec.
 /// The header `Prefer: wait=SECONDS` allows up to 60 seconds, instead of 4, for looking up the tag of its `image`.
 #[utoipa::path(post, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.deploy",
@@ -52,6 +52,7 @@ pub(crate) async fn deploy(State(app): State<App>, request: Request) -> Result<R
     let mut change = Change::admit(app, request).await?;
     precondition::none(change.call.headers())?;
     let (spec, body) = change.spec().await?;
+    let spec = with_defaults(&change.app, spec).await?;
     let spec = change.with_digest(spec).await?;
     let (id, name, origin) = (AgentId(fresh_id()), spec.name.clone(), change.call.origin(&body)?);
     let command = Command::Agent(AgentCommand::Deploy { id, spec });

@@ -8,7 +8,7 @@ use tokio::{signal::unix::SignalKind, time::sleep};
 
 use super::{
     data_loss::{DiscardArgs, Invocation},
-    logs,
+    find, logs,
     spec::SpecArgs,
     submit::{Source, Submission, Submitted},
     wait::{LOOK, RoomWatch},
@@ -18,17 +18,17 @@ use crate::{
     client::{Client, Condition},
     connection::timeouts::{self, patiently},
     interrupt::{self, Interrupts},
-    model::{AgentKind, AgentSpec, AgentState, Desired, Name, text::escaped},
+    model::{AgentKind, AgentSpec, AgentState, Desired, FilesPolicy, Name, text::escaped},
     terminal::units::lifetime,
 };
 
 /// What to run.
 #[derive(Debug, Args)]
 pub struct Run {
-    /// Job name; a finished job with the same name is run again [default: a random name]
+    /// Job name; a finished job with the same name is run again, with its files [default: a random name]
     #[arg(long, conflicts_with = "file")]
     pub(crate) name: Option<Name>,
-    /// Delete the job afterwards, including its recorded exit code
+    /// Delete the job afterwards, including its files and its recorded exit code
     #[arg(long)]
     rm: bool,
     /// Stop the job after it has run this long, such as 10m, and exit with code 124
@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
     fields
         .patches
         .extend(asked.timeout.map(|seconds| json!({"timeout_seconds": seconds})));
-    let spec = fields.named(
+    let mut spec = fields.named(
         asked
             .name
             .or_else(|| format!("run-{:08x}", rand::random::<u32>()).parse().ok()),
@@ -59,7 +59,12 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
             "use `quorate deploy` or `quorate agent deploy`",
         ));
     }
-    let (client, name) = (&context.client, &spec.name);
+    let client = &context.client;
+    // Nobody could read the files of a new job that is deleted at its end. A job that has run before starts with its own.
+    if asked.rm && spec.files.is_none() && !spec.is_sync() && find(client, &spec.name).await?.is_none() {
+        spec.files = Some(FilesPolicy::off());
+    }
+    let name = &spec.name;
     // Caught before the job exists, so that no signal leaves it running.
     let mut interrupts = Interrupts::catch()
         .map_err(|error| CliError::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
@@ -131,7 +136,12 @@ pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<Submitte
     }
     let submitted = approved.submit(client).await?;
     // The update alone starts the job only if it changes the process.
-    if known.is_some_and(|known| spec.runs_as(&known.spec) || known.desired == Desired::Stopped) {
+    let is_same_process = |current: &AgentSpec| {
+        let mut next = spec.clone();
+        next.inherit_defaults(current);
+        next.runs_as(current)
+    };
+    if known.is_some_and(|known| is_same_process(&known.spec) || known.desired == Desired::Stopped) {
         client.start_agent(name, Condition::Any).await?;
     }
     Ok(submitted)

@@ -41,12 +41,7 @@ impl Deployment<'_> {
         let listed = settings.keep_files.clone().unwrap_or_else(|| earlier.to_vec());
         let added = Vec::from_iter(listed.iter().filter(|file| !earlier.contains(file)));
         // Only `files` carries a newly listed file over from the running replica.
-        let is_wanted = !added.is_empty()
-            || current.is_none()
-                && settings.keep_files.is_none()
-                && spec.has_writable_code()
-                && files::is_default_for(spec);
-        files::choose(spec, current, is_wanted);
+        files::complete(spec, current, !added.is_empty());
         // A database that was downloaded to become the first content is usually ignored by Git.
         for file in added
             .iter()
@@ -75,7 +70,7 @@ impl Deployment<'_> {
             true => {
                 !current.is_some_and(|current| current.keeps_files() && current.is_sync() == spec.is_sync())
             }
-            false => spec.has_writable_code() && spec.kind == AgentKind::Service,
+            false => spec.has_writable_code(),
         };
         if is_news {
             eprintln!("{}", files::describe(spec));
@@ -91,8 +86,7 @@ impl Deployment<'_> {
                 .await?
                 .flatten();
             let has_volumes = files::may_have_volumes(spec);
-            let is_wanted = agent.is_none() && has_volumes && files::is_default_for(spec);
-            files::choose(spec, agent.as_ref().map(|agent| &*agent.spec), is_wanted);
+            files::complete(spec, agent.as_ref().map(|agent| &*agent.spec), false);
             // Its home would be saved, but hardly any image keeps its data there.
             if spec.is_sync() && !has_volumes && !spec.has_state_dir() {
                 return Err(CliError::usage(

@@ -176,7 +176,7 @@ async fn a_full_quota_names_the_largest_file_and_overwritten_blocks_are_released
     let stage = deployed(Stage::without_docker(Cluster::of(3).set("blobs.quota", 4_000_000)).await).await;
     inside(
         &stage,
-        "head -c 5000000 /dev/urandom >$QUORATE_WORK_DIR/video; mv $QUORATE_WORK_DIR/video .",
+        "mkdir -p ~/.cache; head -c 5000000 /dev/urandom >~/.cache/video; mv ~/.cache/video .",
     )
     .await;
     stage.needs_attention("state_not_saved", "video").await;
@@ -224,7 +224,7 @@ async fn put_accepts_a_large_archive_that_get_returned() {
 async fn deleting_a_saved_file_makes_room_for_a_large_change() {
     let stage = deployed(Stage::without_docker(Cluster::of(3).set("blobs.quota", 6_000_000)).await).await;
     let create = |name, bytes| {
-        format!("head -c {bytes} /dev/urandom >$QUORATE_WORK_DIR/new; mv $QUORATE_WORK_DIR/new {name}")
+        format!("mkdir -p ~/.cache; head -c {bytes} /dev/urandom >~/.cache/new; mv ~/.cache/new {name}")
     };
     inside(&stage, &create("video", 5_000_000)).await;
     stage.ok("agent restart app --wait").await;

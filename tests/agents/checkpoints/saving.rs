@@ -130,7 +130,7 @@ async fn an_agent_saves_on_conditions_and_within_bounds_and_old_ones_are_collect
 #[ignore = "make test-system: needs Docker"]
 async fn a_checkpoint_is_fetched_and_mended_and_nobody_starts_without_it() {
     let mut stage = Stage::with(&["a"]).await;
-    stage.deploy("one", SUMS, json!({})).await;
+    stage.deploy("one", SUMS, json!({"checkpoint": {}})).await;
     stage.ok("agent pause one --wait").await;
     stage.cluster.kill(0);
     let (content, large) = give(&stage, "one", 9 << 20).await;
@@ -161,7 +161,7 @@ async fn a_backup_is_restored_onto_empty_managers_and_what_runs_is_taken_up() {
     let mut stage = Stage::with(&["a"]).await;
     stage.ok("cluster liveness set --lost 15s --fence 15s").await;
     assert!(stage.fed("secret put key", b"sealed").await.status.success());
-    let secrets = json!({"secrets": [{"name": "key", "env": "KEY"}]});
+    let secrets = json!({"secrets": [{"name": "key", "env": "KEY"}], "checkpoint": {}});
     stage.deploy("one", &format!("echo $KEY; {SUMS}"), secrets).await;
     stage.ok("agent pause one --wait").await;
     let (_, checkpoint) = give(&stage, "one", 1 << 20).await;

@@ -150,7 +150,7 @@ async fn nothing_is_delivered_while_saves_fail_and_the_status_says_why() {
     let scene = Scene::new().await;
     let number = scene.hold_message().await;
     scene
-        .inside("head -c 5000000 /dev/urandom >$QUORATE_WORK_DIR/video; mv $QUORATE_WORK_DIR/video .")
+        .inside("mkdir -p ~/.cache; head -c 5000000 /dev/urandom >~/.cache/video; mv ~/.cache/video .")
         .await;
     let calls = outputs(&number).map(|(path, body)| scene.post(path, body));
     let (response, calls) = tokio::join!(scene.operator.get(APP, &[]), futures::future::join_all(calls));

@@ -21,7 +21,7 @@ async fn saved_files_follow_links_and_pipes_and_a_dash_is_standard_output() {
     let (shell, dir) = (Shell::at(&cluster, 1), cluster.bundle());
     fs::write(dir.join("state"), "the state").unwrap();
     for line in [
-        "agent deploy --name idle -- true",
+        "agent deploy --name idle --keep-files=false -- true",
         "agent pause idle",
         "agent checkpoint put idle state",
     ] {

@@ -81,7 +81,7 @@ pub fn prepare(program: &Path, evidence: &Path, agent: &str, edition: u64) -> Re
         "command": format!("./{SCRIPT}"),
         "args": [program, "stateful", evidence, edition.to_string()],
         "bundles": {"code": bundles[0], "dependencies": bundles[1]},
-        "checkpoint": {"directory": true, "every_seconds": 1},
+        "checkpoint": {"directory": true, "every_seconds": 1}, "files": {"keep": false},
         "update": {"settle_seconds": 0},
     }))?;
     let release = Release {

@@ -31,7 +31,7 @@ pub struct ComposeArgs {
     /// Also publish the ports that existing agents have not published so far
     #[arg(long, help_heading = "Compose")]
     publish: bool,
-    /// Save the services' volumes, so that they are in backups and follow the project [default: for a new project]
+    /// Save the services' volumes, so that they are in backups and follow the project [default: for new services]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Compose")]
     keep_files: Option<bool>,
     /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
@@ -79,26 +79,15 @@ impl ComposeArgs {
         Ok(prepared)
     }
 
-    /// Sets the `files` of the services. A project that saves no volume yet is unchanged without a flag.
+    /// Sets the `files` of the services. An existing one is unchanged without a flag.
     fn keep_volumes(&self, cluster: &Cluster, prepared: &mut Prepared) {
-        let mut existing = cluster
-            .agents
-            .values()
-            .filter(|spec| files::may_have_volumes(spec));
-        let is_default = existing.clone().next().is_none() || existing.any(|spec| spec.keeps_files());
+        let is_asked = self.keep_files.is_some() || self.move_after > Some(0);
         let mut specs = Vec::from_iter(prepared.agents.iter_mut().map(|(spec, ..)| spec));
         for spec in &mut specs {
-            let (is_suited, is_own) = (
-                files::may_have_volumes(spec) && files::is_default_for(spec),
-                spec.files.is_some(),
-            );
+            let is_own = spec.files.is_some();
             let current = cluster.agents.get(&spec.name).map(|current| &**current);
-            let is_asked = self.keep_files.is_some() || self.move_after > Some(0);
-            files::choose(
-                spec,
-                current,
-                is_suited && (is_asked || is_default && !current.is_some_and(files::may_have_volumes)),
-            );
+            let needs_files = is_asked && files::may_have_volumes(spec);
+            files::complete(spec, current, needs_files);
             if let Some(files) = &mut spec.files {
                 files.keep = self.keep_files.filter(|_| !is_own).unwrap_or(files.keep);
                 let seconds = self

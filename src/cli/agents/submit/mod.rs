@@ -82,7 +82,7 @@ impl Source {
     fn successor(&self, current: &AgentSpec, sent: &Value) -> Result<(AgentSpec, Value), CliError> {
         let inherit = |spec: &AgentSpec| {
             let mut spec = spec.clone();
-            spec.inherit_files(current);
+            spec.inherit_defaults(current);
             keep_job_unchanged(&mut spec, current);
             spec
         };

@@ -1,36 +1,31 @@
-//! Decides whether an agent of a project keeps its files, and describes the result.
+//! Completes the `files` of a project's agents, and describes the result.
 //!
-//! Only settings decide. The source code of the program is never searched, because a wrong guess would lose data.
+//! The managers' defaults decide whether a new agent keeps its files. The program's source code is never searched, because a wrong
+//! guess would lose data.
 
-use crate::model::{AgentKind, AgentSpec, FilesPolicy, Handover, Mount, MountKind, text::escaped};
+use crate::model::{AgentSpec, Handover, Mount, MountKind, Versions, text::escaped};
 
 /// How long an agent that is alone in its project waits for its engine. A reboot fits in.
 const MOVE_AFTER_SECONDS: u32 = 300;
 
-/// Whether a new agent keeps its files without being asked. Replicas do not share files, so it must have only one at any time.
-pub(crate) fn is_default_for(spec: &AgentSpec) -> bool {
-    (spec.kind, spec.replicas, spec.handover) == (AgentKind::Service, 1, Handover::Cold)
-        && !spec.may_overlap()
-        && spec.checkpoint.is_none_or(|policy| policy.directory)
-}
-
-/// Sets `files` unless the project does: as the agent has it now, or else if it `is_wanted` or `sync` needs it. Exclusions come only
-/// from the project.
-pub(crate) fn choose(spec: &mut AgentSpec, current: Option<&AgentSpec>, is_wanted: bool) {
-    let earlier = current.and_then(|current| current.files.as_deref());
-    let is_wanted = is_wanted || spec.is_sync() && !spec.has_state_dir();
-    if spec.files.is_none() && spec.handover == Handover::Cold {
-        let keep = earlier.map(|files| files.keep).or(is_wanted.then_some(true));
-        spec.files = keep.map(|keep| {
-            Box::new(FilesPolicy {
-                keep,
-                ..FilesPolicy::default()
-            })
-        });
+/// Gives a draft the settings that the managers would, because its exclusions, its release command and its notices depend on them.
+/// If another setting `needs_files`, an agent that has never stated `files` gets them too.
+pub(crate) fn complete(spec: &mut AgentSpec, current: Option<&AgentSpec>, needs_files: bool) {
+    let is_stated = spec.files.is_some();
+    let needs_files = needs_files || spec.is_sync() && !spec.has_state_dir();
+    match current {
+        Some(current) => spec.inherit_defaults(current),
+        // Every cluster accepts these. The managers add the others.
+        None => spec.add_defaults(Versions::FLOOR),
     }
-    current
-        .into_iter()
-        .for_each(|current| spec.inherit_files(current));
+    if needs_files && spec.handover == Handover::Cold {
+        spec.files.get_or_insert_default();
+    }
+    // An exclusion that was removed from the project must not keep its files out of the saves.
+    if let Some(files) = spec.files.as_mut().filter(|_| !is_stated) {
+        files.exclude.clear();
+        files.exclude_volumes.clear();
+    }
 }
 
 /// Whether an agent has a volume that could be saved, or its image may have one.
@@ -49,7 +44,8 @@ pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<S
         Vec::new(),
     );
     for (spec, own) in specs.iter_mut().zip(&all) {
-        let is_shared = |mount: &Mount| all.iter().any(|other| other.also_writes(own, mount));
+        let is_shared =
+            |mount: &Mount| own.replicas > 1 || all.iter().any(|other| other.also_writes(own, mount));
         if let Some(files) = spec
             .files
             .as_mut()
@@ -74,9 +70,8 @@ pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<S
                 () if mount.kind != MountKind::Volume || !mount.driver_opts.is_empty() => {
                     Some("it is not the project's own")
                 }
-                () if is_shared(mount) || own.replicas > 1 => Some("it has several writers"),
-                () if !own.keeps_files() && is_default_for(own) => Some("pass --keep-files to change that"),
-                () if !own.keeps_files() => Some("set `files.keep` to change that"),
+                () if is_shared(mount) => Some("it has several writers"),
+                () if !own.keeps_files() => Some("pass --keep-files to change that"),
                 () => (!own.saves_volume(mount)).then_some("it is excluded"),
             };
             let result = match (
@@ -110,6 +105,11 @@ pub(crate) fn describe(spec: &AgentSpec) -> String {
         } else {
             ""
         };
+        if spec.schedule.is_some() {
+            return format!(
+                "each run of job {name} starts with the files that the last one left {code}in its private home"
+            );
+        }
         let risk = match spec.is_sync() {
             true => "its responses and messages wait until those files are saved",
             false => "if its machine dies, the last second or so can be lost; --sync prevents that",

@@ -2,7 +2,7 @@
 
 use super::{Draft, command_line};
 use crate::{
-    model::{AgentKind, AgentSpec, DisconnectPolicy, RestartPolicy},
+    model::{AgentKind, AgentSpec, DisconnectPolicy, FilesPolicy, RestartPolicy},
     project::infer::commands::Command,
     terminal::error::CliError,
 };
@@ -62,7 +62,7 @@ impl Release {
             kind: AgentKind::Job,
             restart: RestartPolicy::Never,
             on_disconnect: DisconnectPolicy::Exclusive,
-            files: None,
+            files: Some(FilesPolicy::off()),
             sync: None,
             ..first.companion("release", &command)?.spec
         };

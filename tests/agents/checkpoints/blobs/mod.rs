@@ -11,7 +11,7 @@ use crate::stage::{IDLE, Stage};
 /// A cluster with a paused agent `shop`.
 async fn stage() -> Stage {
     let stage = Stage::with_processes(&[]).await;
-    stage.deploy("shop", IDLE, json!({})).await;
+    stage.deploy("shop", IDLE, json!({"checkpoint": {}})).await;
     stage.ok("agent pause shop --wait").await;
     stage
 }

@@ -75,6 +75,8 @@ impl Group {
             "command": COMMAND,
             "replicas": self.replicas_of(number),
             "on_disconnect": self.on_disconnect,
+            // The simulated runners have no files.
+            "files": {"keep": false},
         }))
     }
 

@@ -140,6 +140,8 @@ fn deployment(number: usize, placed: bool) -> Change {
     Change::deploy(&json!({
         "name": format!("agent-{number:07}"),
         "command": COMMAND,
+        // The simulated runners have no files.
+        "files": {"keep": false},
         "constraints": if placed { "" } else { NOWHERE },
     }))
 }
