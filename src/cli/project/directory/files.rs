@@ -18,7 +18,7 @@ const IGNORE_FILES: [&str; 2] = [".gitignore", ".quorateignore"];
 
 /// Files that no agent needs. `quorate.toml` is here so that a change of `replicas` restarts nothing.
 const NEVER_NEEDED: &str = ".git .hg .svn .jj .gitignore .quorateignore /quorate.toml /.quorate/serve.py __pycache__/ \
-    .mypy_cache/ .pytest_cache/ .ruff_cache/ .tox/ .nox/ .DS_Store .*.sw[a-p] *~ .#*";
+    .mypy_cache/ .pytest_cache/ .ruff_cache/ .tox/ .nox/ .adk/ .langgraph_api/ .DS_Store .*.sw[a-p] *~ .#*";
 
 /// A directory with one of these is a virtual environment, a cache, or the data of `quorate dev`.
 const MARKERS: [&[&str]; 4] = [

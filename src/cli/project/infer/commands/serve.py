@@ -21,6 +21,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 from glob import glob
 from importlib import import_module
 from importlib.util import find_spec
@@ -290,7 +291,7 @@ def adk_parent(target: str) -> str:
     folder = os.path.join(parent, f"{name}_app" if find_spec(name) else name)
     if file.endswith(".yaml"):
         # The files that a configuration refers to must really be inside its folder.
-        shutil.copytree(".", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".quorate"))
+        shutil.copytree(".", folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".quorate", ".adk"))
         return parent
     os.makedirs(folder, exist_ok=True)
     entries = {entry: entry for entry in os.listdir() if entry not in (".quorate", ".adk")}
@@ -311,16 +312,76 @@ def adk_on_socket(config: Any) -> None:
     config.loaded_app, config.uds = call, os.environ["QUORATE_LISTEN_SOCKET"]
 
 
+def adk_storage(command: Any, args: list[str]) -> list[str]:
+    """The options that keep ADK's sessions, artifacts and memories in files, as far as its version can, unless the user has chosen."""
+    given = {arg.lstrip("-").partition("=")[0] for arg in args}
+    if "no_use_local_storage" in given or {"ADK_DISABLE_LOCAL_STORAGE", "GOOGLE_CLOUD_AGENT_ENGINE_ID"} & set(os.environ):
+        return []
+    helps = {option.name: getattr(option, "help", None) or "" for option in command.params}
+    is_writable = os.access(".", os.W_OK)
+    directory = os.path.abspath(os.path.join("." if is_writable else os.environ["QUORATE_WORK_DIR"], ".adk"))
+    os.makedirs(directory, exist_ok=True)
+    stores = {"memory_service_uri": f"sqlite:///{directory}/memory.db"}
+    if "use_local_storage" in given or "use_local_storage" in helps and is_writable:
+        # This is ADK's default, except on Kubernetes.
+        os.environ.setdefault("ADK_FORCE_LOCAL_STORAGE", "1")
+    else:
+        stores["artifact_service_uri"] = f"file://{directory}/artifacts"
+        if "session_db_url" not in given:
+            sessions = "session_service_uri" if "session_service_uri" in helps else "session_db_url"
+            stores[sessions] = f"sqlite:///{directory}/session.db"
+    # An option's help lists the schemes that this version supports.
+    return [f"--{name}={uri}" for name, uri in stores.items() if name not in given and uri.split("/")[0] in helps.get(name, "")]
+
+
+def flush_langgraph(config: Any) -> None:
+    """LangGraph writes its threads to `.langgraph_api` only every 10 s. This also writes them before a response ends."""
+    stores = getattr(sys.modules.get("langgraph_runtime_inmem._persistence"), "_stores", None)
+    if stores is None:
+        note("this version of LangGraph writes its threads only when it stops; upgrade langgraph-cli[inmem]")
+        return
+    app, lock = config.loaded_app, threading.Lock()
+    persistent = module("langgraph.checkpoint.memory").PersistentDict
+    plain_sync = persistent.sync
+
+    def sync(store: Any) -> None:
+        # Two writers would share one temporary file. An exception, as when a run changes the store meanwhile, would end the periodic one.
+        with lock:
+            for attempts_left in 2, 1, 0:
+                try:
+                    plain_sync(store)
+                    return
+                except Exception as error:  # noqa: BLE001
+                    if not attempts_left:
+                        note(f"cannot write {store.filename}: {error}")
+
+    async def call(scope: dict[str, Any], receive: Any, send: Any) -> None:
+        action = scope.get("path", "").rpartition("/")[2]
+        only_reads = action in ("search", "count", "history") or scope.get("method") == "GET" and action not in ("join", "stream")
+
+        async def flush_and_send(message: dict[str, Any]) -> None:
+            if message["type"] == "http.response.body" and not message.get("more_body"):
+                for store in [reference() for reference in list(stores.values())]:
+                    if store is not None:
+                        sync(store)
+            await send(message)
+
+        await app(scope, receive, send if only_reads else flush_and_send)
+
+    persistent.sync, config.loaded_app = sync, call
+
+
 def serve_agents(kind: str, target: str, args: list[str]) -> None:
     if kind == "chainlit":
         module("chainlit.cli").cli(["run", target, "--headless", *args], prog_name="chainlit")
     elif kind == "langgraph":
-        note("using LangGraph's development server, whose threads are not durable")
+        after_uvicorn_loads(flush_langgraph)
         line = ["dev", "--config", target, "--no-browser", "--no-reload", "--allow-blocking", *args]
         module("langgraph_cli.cli").cli(line, prog_name="langgraph")
     else:
         parent = adk_parent(target) if kind == "adk-agent" else os.path.abspath(target)
-        module("google.adk.cli").main(["api_server", "--no-reload", *args, parent], prog_name="adk")
+        adk = module("google.adk.cli").main
+        adk(["api_server", "--no-reload", *adk_storage(adk.commands["api_server"], args), *args, parent], prog_name="adk")
 
 
 def take(args: list[str], option: str) -> str | None:
