@@ -78,6 +78,7 @@ pub use bundles::*;
 pub use checkpoints::blob::*;
 pub use checkpoints::blob_owner::*;
 pub use checkpoints::checkpoint::*;
+pub use checkpoints::conflicts::*;
 pub use checkpoints::files::*;
 pub use checkpoints::save::WentBack;
 pub use cluster::backups::*;

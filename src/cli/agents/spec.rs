@@ -86,6 +86,12 @@ pub struct SpecArgs {
     /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) move_after: Option<u64>,
+    /// Keep the replica's version of this file, or of those in this directory, when a deploy changes it too; the choice is remembered
+    #[arg(long, value_name = "PATH")]
+    pub(crate) prefer_replica: Vec<String>,
+    /// Replace the replica's version of this file, or of those in this directory, when a deploy changes it too; the choice is remembered
+    #[arg(long, value_name = "PATH")]
+    pub(crate) prefer_bundle: Vec<String>,
     /// User to run as in the container, by name or UID; by default the agent gets a dedicated user
     #[arg(long, value_name = "USER")]
     pub(crate) user: Option<String>,
@@ -215,6 +221,18 @@ impl SpecArgs {
         Ok(patches)
     }
 
+    /// A path that both flags name keeps the replica's version.
+    fn conflict_choices(&self) -> Vec<(String, String)> {
+        let sides = [("bundle", &self.prefer_bundle), ("replica", &self.prefer_replica)];
+        let choices = sides.into_iter().flat_map(|(side, paths)| {
+            let paths = paths
+                .iter()
+                .map(|path| path.trim_start_matches("./").trim_end_matches('/'));
+            paths.map(move |path| (path.to_owned(), side.to_owned()))
+        });
+        choices.collect()
+    }
+
     /// Null for those that were left out.
     fn options(&self) -> Vec<(&'static str, Value)> {
         let word = |word: &Option<String>| json!(word.as_ref().map(|word| word.replace('-', "_")));
@@ -251,6 +269,7 @@ impl SpecArgs {
             ("files.keep", json!(self.keep_files)),
             ("sync", json!(self.sync)),
             ("files.move_after_seconds", json!(self.move_after)),
+            ("files.prefer", pairs(&self.conflict_choices())),
             ("user", json!(self.user)),
             ("constraints", json!(self.constraints)),
             ("resources.cpu_millis", json!(self.cpu)),

@@ -310,6 +310,9 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::cluster::next::SINCE;
         }
+        if self.conflict_choices().next().is_some() {
+            return 5;
+        }
         crate::Versions::FLOOR
     }
 
@@ -381,6 +384,7 @@ impl AgentSpec {
             && self.has_writable_code() == other.has_writable_code()
             && self.kept_files() == other.kept_files()
             && self.saved_scope() == other.saved_scope()
+            && self.conflict_choices().eq(other.conflict_choices())
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()
             && self.takes_gateway_calls() == other.takes_gateway_calls()

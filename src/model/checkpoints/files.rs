@@ -1,10 +1,12 @@
 //! Which files follow a replica besides its state directory: those beside its code, in its home, and in its volumes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
-    AgentKind, AgentSpec, Handover, Mount, MountKind, SpecError,
+    AgentKind, AgentSpec, ConflictSide, Handover, Mount, MountKind, SpecError,
     agents::spec_validation::{bounded, line, rule, within},
     encoding::named::named,
 };
@@ -41,11 +43,15 @@ pub struct FilesPolicy {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 31536000)]
     pub move_after_seconds: Option<u32>,
+    /// The version that stays when a deploy changes a file that the replica has changed too, by the path of the file or of one of its
+    /// directories. A later spec keeps the entries that it omits.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub prefer: BTreeMap<String, ConflictSide>,
 }
 
 named!(
     FilesPolicy,
-    omit & ["exclude", "exclude_volumes", "move_after_seconds"]
+    omit & ["exclude", "exclude_volumes", "move_after_seconds", "prefer"]
 );
 
 impl Default for FilesPolicy {
@@ -55,6 +61,7 @@ impl Default for FilesPolicy {
             exclude: Vec::new(),
             exclude_volumes: Vec::new(),
             move_after_seconds: None,
+            prefer: BTreeMap::new(),
         }
     }
 }
@@ -135,7 +142,8 @@ impl AgentSpec {
         self.inherit_history(current);
         match (&mut self.files, &current.files) {
             (Some(own), Some(theirs)) => {
-                own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds)
+                own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds);
+                own.inherit_choices(theirs);
             }
             (None, _) if self.handover == Handover::Cold => self.files.clone_from(&current.files),
             _ => {}
@@ -152,6 +160,7 @@ impl AgentSpec {
         let Some(files) = &self.files else {
             return Ok(());
         };
+        files.check_choices()?;
         for (field, list) in [
             ("files.exclude", &files.exclude),
             ("files.exclude_volumes", &files.exclude_volumes),

@@ -4,6 +4,7 @@
 pub(super) mod blob;
 pub(super) mod blob_owner;
 pub(super) mod checkpoint;
+pub(super) mod conflicts;
 pub mod digest;
 pub(super) mod files;
 pub(super) mod history;

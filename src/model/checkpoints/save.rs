@@ -8,6 +8,15 @@ use utoipa::ToSchema;
 pub use super::history::{SaveChoice, SavedFile, rfc_3339};
 use crate::{Blob, PlacementId, Revision, Timestamp};
 
+/// The directory of a save with the files that differ from the replica's bundle.
+pub const SAVED_CODE: &str = ".quorate-files/code";
+
+/// The target of the link that stands for a deleted entry there.
+pub const DELETED_LINK: &str = "/.quorate-deleted";
+
+/// The [first bytes](https://www.sqlite.org/fileformat.html#magic_header_string) of an SQLite database.
+pub const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
+
 /// The most bytes that the files of a save may take.
 pub const MAX_SAVE_BYTES: u64 = 10 << 30;
 

@@ -173,10 +173,17 @@ async fn follows_its_replica(stage: &Stage, settings: &str) {
     fs::create_dir(project.0.join("media")).unwrap();
     project.write("media/a", "local");
     let said = deploy(stage, "bot").await.1;
+    assert!(
+        said.contains("bot/1: the replica's own media/a is used"),
+        "{said}"
+    );
+    expected += "old,new,";
+    prints(stage, "bot", &expected).await;
+    let said = deploy(stage, "bot --prefer-bundle media").await.1;
     assert!(said.contains("bot/1: the deploy replaced media/a"), "{said}");
     assert_eq!(
         stage.ok("agent exec bot -- cat ../replaced/*/media/a").await,
-        format!("{expected}old,")
+        expected
     );
     assert!(stage.running("bot").await.replicas[0].went_back.is_none());
 }

@@ -28,7 +28,7 @@ const FILE: &str = "code.index";
 const MAX_BYTES: u64 = 96 << 20;
 
 /// The target of the link that stands for a deleted entry in a save.
-pub(crate) const DELETED: &str = "/.quorate-deleted";
+pub(crate) const DELETED: &str = crate::model::save::DELETED_LINK;
 
 /// The files that a note names. A replica's whole reason has 512 characters.
 const NAMED: usize = 3;
@@ -274,8 +274,9 @@ impl Index {
                 self.generation
             )
         });
-        let hidden = named(&self.hidden)
-            .map(|paths| format!("the replica's own {paths} is used, and not the bundled one"));
+        let hidden = named(&self.hidden).map(|paths| {
+            format!("the replica's own {paths} is used, and not the bundled one (see --prefer-bundle)")
+        });
         replaced.into_iter().chain(hidden)
     }
 }

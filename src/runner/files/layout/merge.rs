@@ -2,13 +2,17 @@
 //!
 //! It is a three-way merge of the previous bundle, the next one and the directory:
 //!
-//! | the replica has   | the deploy leaves the file | changes or adds it                  | removes it |
-//! |-------------------|----------------------------|-------------------------------------|------------|
-//! | not touched it    | the bundle's               | the bundle's                        | removed    |
-//! | written it        | its own                    | the bundle's; its own is moved away | its own    |
-//! | deleted it        | deleted                    | the bundle's                        | deleted    |
+//! | the replica has | the deploy leaves the file | changes or adds it | removes it |
+//! |-----------------|----------------------------|--------------------|------------|
+//! | not touched it  | the bundle's               | the bundle's       | removed    |
+//! | written it      | its own                    | its own            | its own    |
+//! | deleted it      | deleted                    | the bundle's       | deleted    |
 //!
-//! A written SQLite database and a path in `keep_files` always stay. No process of the replica may be running.
+//! A path's [side](ConflictSide) changes the last two columns. On the bundle's side, a written file is moved away. On the replica's,
+//! a deleted one stays deleted. A written SQLite database and a path in `keep_files` always stay.
+//!
+//! This must be safe without the managers' check: the replica can write after it, and a revert has none. No process of the replica may
+//! be running.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -20,6 +24,7 @@ use std::{
 
 use rustix::fs::FileType;
 
+use super::sides::Sides;
 use crate::{
     agents::removal,
     bundles::copy,
@@ -32,7 +37,7 @@ use crate::{
         },
     },
     isolation::account::Account,
-    model::Generation,
+    model::{ConflictSide, Generation},
 };
 
 /// The most deploys whose replaced files are retained.
@@ -55,6 +60,7 @@ pub(super) struct Merge<'a> {
     /// The unpacked next bundle.
     pub bundle: &'a Path,
     pub kept: &'a [String],
+    pub sides: &'a Sides,
     pub owner: Option<Account>,
     pub files: &'a Dir,
     /// An empty directory on the same file system that only the runner can enter.
@@ -180,21 +186,25 @@ impl Merge<'_> {
             self.new.own.insert(path.into());
             return Ok(());
         }
-        // Rolling back a deploy that spared a file must not replace it with the earlier bundle's first content.
-        let was_spared = old.get(path).is_none()
-            || [&old.own, &old.hidden]
-                .iter()
-                .any(|paths| paths.contains(path.as_os_str()));
-        let is_spared =
-            found == Found::Written && was_spared && old.previous == self.new.bundle && !is_directory;
-        let stays = earlier.is_none() && (is_spared || !old.differs(&self.new, path));
+        let side = self.sides.of(path);
+        // The bundle's version is still due if an earlier deploy has left the replica's in its place.
+        let is_overdue = old.hidden.contains(path.as_os_str());
+        let is_changed = earlier.is_some() || old.differs(&self.new, path);
+        // A directory that the deploy removes has only files left that the replica created.
+        let is_remnant = earlier.is_none() && next.is_none() && was(Original::Directory);
+        let is_wanted = side == Some(ConflictSide::Bundle) && (is_changed || is_overdue) && !is_remnant;
         match found {
-            Found::Original if !stays || is_interrupted => fs::remove_file(&at)?,
-            Found::Written if !stays && (next.is_some() || earlier.is_some()) => self.move_away(&at, path)?,
+            Found::Original if is_changed || is_interrupted => fs::remove_file(&at)?,
+            Found::Written if is_wanted => self.move_away(&at, path)?,
+            Found::Written if next.is_some() && (is_changed || is_overdue) => {
+                self.new.hidden.insert(path.into());
+                return Ok(());
+            }
             Found::Nothing => {}
-            Found::Deleted if !stays => {}
+            Found::Deleted if is_wanted || is_changed && side.is_none() => {}
             _ => return Ok(()),
         }
+        self.new.hidden.remove(path.as_os_str());
         match (earlier, next) {
             (Some(earlier), _) => fs::rename(earlier.at(name), at),
             (None, None) => Ok(()),

@@ -1,6 +1,7 @@
 //! Prepares a replica's code and home for its next process. Everything here blocks, and can be repeated after a crash.
 
 mod merge;
+mod sides;
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
@@ -11,7 +12,7 @@ use std::{
 
 use nix::unistd::{Gid, Uid};
 
-use self::merge::Merge;
+use self::{merge::Merge, sides::Sides};
 use crate::{
     agents::removal,
     files::{
@@ -104,8 +105,10 @@ impl Layout<'_> {
 
     fn merge(&self, files: &Dir, code: &Dir, id: BundleId, bundle: &Path) -> io::Result<()> {
         let (old, is_complete) = (Index::read(files)?, self.entry.join(COMPLETE).try_exists()?);
+        let sides = Sides::new(self.spec);
+        let is_laid_out = old.bundle == Some(id) && is_complete;
         let new = match old.bundle == Some(id) {
-            true if is_complete => return Ok(()),
+            true if is_laid_out && !sides.replaces_any(&old.hidden) => return Ok(()),
             true => old.clone(),
             false => Index {
                 generation: self.generation,
@@ -114,7 +117,7 @@ impl Layout<'_> {
             },
         };
         // If a rollback follows a crash, the files of the unfinished deploy must not pass for the replica's.
-        if self.is_in_place {
+        if self.is_in_place && !is_laid_out {
             old.during_change_to(&new).write(files)?;
         }
         let scratch = self.entry.join(SCRATCH);
@@ -125,6 +128,7 @@ impl Layout<'_> {
             new,
             bundle,
             kept: self.spec.kept_files(),
+            sides: &sides,
             owner: self.owner,
             files,
             scratch: &scratch,

@@ -143,8 +143,51 @@ fn a_deploy_replaces_the_code_and_keeps_writes_and_deletions() {
 }
 
 #[test]
-fn a_replaced_file_is_named_and_retained_and_returns_with_a_rollback() {
+fn a_file_that_both_sides_changed_stays_until_the_bundle_is_chosen() {
     for mut project in Project::both(json!({}), &[]) {
+        project.deploy("app=1 gone=0 orders=0 settings=0");
+        project.write("created=9 gone=9 orders=9 settings=9");
+        for version in 2..4 {
+            let next = format!("app={version} created={version} orders={version} settings=3");
+            assert_eq!(
+                project.deploy(&next),
+                format!("app={version} created=9 gone=9 orders=9 settings=9")
+            );
+            assert!(project.notes().contains("own created, orders, settings is used"));
+        }
+        // The choice alone is enough, without another bundle.
+        project.spec.files = serde_json::from_value(json!({"prefer": {"settings": "bundle"}})).unwrap();
+        let same = "app=3 created=3 orders=3 settings=3";
+        assert_eq!(project.deploy(same), "app=3 created=9 gone=9 orders=9 settings=3");
+        assert!(project.notes().contains("own created, orders is used"));
+        project.write("settings=8");
+        assert_eq!(project.deploy(same), "app=3 created=9 gone=9 orders=9 settings=8");
+        assert_eq!(project.saved("replaced"), "3/settings=9");
+    }
+}
+
+#[test]
+fn a_choice_for_a_directory_spares_the_files_that_the_replica_created() {
+    for mut project in Project::both(json!({"prefer": {"d": "bundle", "queue": "replica"}}), &[]) {
+        project.deploy("d/a=1 queue/a=1");
+        project.write("d/a=9 d/upload=9 queue/a=");
+        assert_eq!(project.deploy("queue/a=2"), "d/upload=9");
+    }
+}
+
+#[test]
+fn lock_files_and_excluded_files_follow_the_bundle() {
+    for mut project in Project::both(json!({"exclude": ["built/"]}), &[]) {
+        project.deploy("app.log=1 built/a=1 uv.lock=1");
+        project.write("app.log=9 built/a=9 uv.lock=9");
+        let next = "app.log=2 built/a=2 uv.lock=2";
+        assert_eq!(project.deploy(next), "app.log=9 built/a=2 uv.lock=2");
+    }
+}
+
+#[test]
+fn a_replaced_file_is_named_and_retained_and_returns_with_a_rollback() {
+    for mut project in Project::both(json!({"prefer": {"d": "bundle", "settings": "bundle"}}), &[]) {
         project.deploy("app=1 settings=0");
         project.write("d/memory=9 settings=9");
         assert_eq!(
@@ -269,7 +312,7 @@ fn a_mapped_write_to_a_bundled_file_is_saved() {
 
 #[test]
 fn a_rollback_undoes_an_interrupted_deploy() {
-    let [mut project, _] = Project::both(json!({}), &[]);
+    let [mut project, _] = Project::both(json!({"prefer": {"z": "bundle"}}), &[]);
     project.deploy("app=1 z=1");
     project.write("z=9 ../replaced/2=obstacle");
     project.lay_out("added=2 app=2 z=2").unwrap_err();
@@ -280,7 +323,7 @@ fn a_rollback_undoes_an_interrupted_deploy() {
 
 #[test]
 fn a_deploy_does_not_write_through_the_replicas_links() {
-    for mut project in Project::both(json!({}), &[]) {
+    for mut project in Project::both(json!({"prefer": {"lib": "bundle"}}), &[]) {
         let outside = tempfile::tempdir().unwrap();
         project.deploy("lib/a=1");
         project.write("lib=");
@@ -338,8 +381,9 @@ proptest! {
     #[test]
     fn a_restored_replica_has_the_same_files_as_one_that_stayed(
         steps in prop::collection::vec(("([ab](/[ab])?(-wal)?=#?[12] ){0,4}", "([ab](/[ab])?(-wal)?=(#?[19])? ){0,3}"), 2..5),
+        prefer in prop::collection::btree_map("[ab](/a)?", "bundle|replica", 0..3),
     ) {
-        let mut projects = Project::both(json!({}), &[]);
+        let mut projects = Project::both(json!({"prefer": prefer}), &[]);
         for (bundle, writes) in &steps {
             let [stayed, restored] = projects.each_mut().map(|project| project.deploy(bundle));
             prop_assert_eq!(stayed, restored);
