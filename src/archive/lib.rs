@@ -38,7 +38,7 @@ use std::{
 pub use self::{image::SavedImage, overlay::Overlay};
 pub use self::{
     pack::{Attributes, Packer, compress},
-    unpack::{Kind, unpack},
+    unpack::{Item, Kind, unpack, visit},
 };
 use crate::model::{
     Blob, MAX_ARCHIVE_ENTRIES,

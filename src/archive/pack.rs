@@ -7,7 +7,7 @@ use std::{
 
 use tar::{Builder, EntryType, Header};
 
-use super::{ArchiveError, BUFFER_BYTES, Budget};
+use super::{ArchiveError, BUFFER_BYTES, Budget, Item};
 
 /// The metadata that an archive records for an entry. Owners are never recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +104,22 @@ impl<W: Write> Packer<W> {
         let mut header = Attributes::of_bundle(true).header(EntryType::Symlink, 0);
         let appended = self.builder.append_link(&mut header, path, target);
         appended.map_err(ArchiveError::io(path))
+    }
+
+    /// Adds an entry of another archive, with the attributes of a bundle.
+    ///
+    /// # Errors
+    /// As for [`Self::file`].
+    pub fn item(&mut self, path: &Path, item: Item<'_>) -> Result<(), ArchiveError> {
+        match item {
+            Item::Directory => self.directory(path, Attributes::of_bundle(true)),
+            Item::Link(target) => self.link(path, &target),
+            Item::File {
+                is_executable,
+                bytes,
+                content,
+            } => self.file(path, Attributes::of_bundle(is_executable), bytes, content),
+        }
     }
 
     /// Ends the archive and returns its writer, which is not flushed.

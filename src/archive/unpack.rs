@@ -55,6 +55,62 @@ pub fn unpack(from: impl Read, to: &Path, kind: Kind) -> Result<(), ArchiveError
     target.finish()
 }
 
+/// An entry of an archive that is being read.
+pub enum Item<'a> {
+    /// A directory.
+    Directory,
+    /// A symbolic link, with its target.
+    Link(PathBuf),
+    /// A regular file.
+    File {
+        /// Whether anyone may execute it.
+        is_executable: bool,
+        /// Its size.
+        bytes: u64,
+        /// Its content, which need not be read.
+        content: &'a mut dyn Read,
+    },
+}
+
+/// Passes the directories, symbolic links and regular files of an archive to `each`, within the limits of a bundle.
+///
+/// # Errors
+/// When the archive is malformed or exceeds a limit, or the error of `each`.
+pub fn visit(
+    from: impl Read,
+    mut each: impl FnMut(&Path, Item<'_>) -> Result<(), ArchiveError>,
+) -> Result<(), ArchiveError> {
+    let left = Cell::new(MAX_HEADER_BYTES);
+    let from = decompress(from).map_err(ArchiveError::Malformed)?;
+    let mut archive = Archive::new(Limited { from, left: &left });
+    let mut budget = Budget::new(MAX_BUNDLE_BYTES);
+    for entry in archive.entries().map_err(ArchiveError::Malformed)? {
+        let mut entry = entry.map_err(ArchiveError::Malformed)?;
+        let path = inside(&entry.path().map_err(ArchiveError::Malformed)?)?;
+        let link = entry.link_name().map_err(ArchiveError::Malformed)?;
+        let link = link.map(|target| target.into_owned());
+        let bytes = entry.size();
+        budget.add(&path, link.as_deref(), bytes)?;
+        left.set(bytes);
+        match (entry.header().entry_type(), link) {
+            (EntryType::Directory, _) => each(&path, Item::Directory)?,
+            (EntryType::Symlink, Some(target)) => each(&path, Item::Link(target))?,
+            (EntryType::Regular, _) => {
+                let file = Item::File {
+                    is_executable: entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0),
+                    bytes,
+                    content: &mut entry,
+                };
+                each(&path, file)?;
+            }
+            _ => {}
+        }
+        // The content that `each` has not read is skipped before the next header.
+        left.set(left.get() + MAX_HEADER_BYTES);
+    }
+    Ok(())
+}
+
 fn decompress<'a>(from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut from = BufReader::with_capacity(128 << 10, from);
     Ok(match from.fill_buf()? {

@@ -290,6 +290,9 @@ impl Deployment<'_> {
             prepared.push((draft, archive));
         }
         let mut plan = Plan::of(prepared, &project.settings)?;
+        if let Some((release, _)) = &mut plan.release {
+            release.collect_output(&code.archive);
+        }
         files::fit_volumes(plan.agents.iter_mut().map(|(draft, _)| draft));
         Ok((plan, code))
     }

@@ -2,8 +2,10 @@
 
 mod data;
 pub mod laptop;
+mod launcher;
 mod namespaces;
 mod platforms;
+mod release;
 mod second_deploy;
 
 use std::{

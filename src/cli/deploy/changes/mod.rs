@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{AgentSpec, text::escaped},
-    project::drafts::{DEPLOYMENT_LABEL, SOURCE_LABEL, release::own_command},
+    project::drafts::{DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL, release::own_command},
 };
 
 /// The most characters of a value that are shown.
@@ -40,6 +40,7 @@ fn comparable(spec: &AgentSpec) -> Value {
     whole["keep_files"] = json!(spec.kept_files());
     whole["labels"][SOURCE_LABEL] = Value::Null;
     whole["labels"][DEPLOYMENT_LABEL] = Value::Null;
+    whole["labels"][RELEASE_INPUT_LABEL] = Value::Null;
     whole
 }
 

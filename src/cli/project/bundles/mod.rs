@@ -1,5 +1,6 @@
 //! Packs a project's files into bundles, and names the interface through which they are uploaded.
 
+pub(crate) mod output;
 pub(crate) mod pack;
 #[cfg(test)]
 mod tests;

@@ -40,7 +40,7 @@ pub(crate) struct Code {
     pub listing: files::Listing,
 }
 
-enum PackError {
+pub(super) enum PackError {
     Changed(PathBuf),
     Failed(CliError),
 }
@@ -128,7 +128,7 @@ fn create(path: &Path) -> Result<File, PackError> {
     Ok(File::create_new(path).map_err(ArchiveError::io(path))?)
 }
 
-fn unnamed_file() -> Result<File, PackError> {
+pub(super) fn unnamed_file() -> Result<File, PackError> {
     let path = env::temp_dir().join(format!("quorate-{:016x}.tar.zst", rand::random::<u64>()));
     let file = create(&path)?;
     fs::remove_file(&path).map_err(ArchiveError::io(&path))?;

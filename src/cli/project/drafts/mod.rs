@@ -26,6 +26,9 @@ pub(crate) const SOURCE_LABEL: &str = "quorate.source";
 /// The label that agents share if they are deployed together. Its value is the name of the first one.
 pub(crate) const DEPLOYMENT_LABEL: &str = "quorate.deployment";
 
+/// The label with the id of the project's own bundle, if the agent's bundle also has what the release command wrote.
+pub(crate) const RELEASE_INPUT_LABEL: &str = "quorate.release-input";
+
 /// The fields that the further processes of a `Procfile` do not inherit.
 const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_after_seconds progress_seconds checkpoint \
     handover kind schedule at_most_once subscribe keyed keys mailbox retry affinity anti_affinity";

@@ -1,9 +1,9 @@
-//! The job that runs a project's `release` command, and the wrapper with which a replica repeats that command.
+//! The job that runs a project's `release` command, and the wrapper with which each replica runs it once on its own database.
 
 use super::{Draft, command_line};
 use crate::{
     model::{AgentKind, AgentSpec, DisconnectPolicy, FilesPolicy, RestartPolicy},
-    project::infer::commands::Command,
+    project::{bundles::pack::Archive, infer::commands::Command},
     terminal::error::CliError,
 };
 
@@ -25,10 +25,30 @@ pub(crate) const REPORT: &str = "quorate: the release command changed ";
 /// The `$0` of the shell that repeats the command before an agent's own.
 const REPEAT: &str = "quorate-release";
 
+/// The start of that shell's script. The number of the release follows.
+const NUMBER: &str = "quorate_release=";
+
+/// Runs `COMMAND` unless the marker has this release's number or a later one, as it does after a restart or a rollback.
+///
+/// The marker is among the files that the command changes, so a move and a restore treat both alike. It is written last, so an
+/// interrupted command runs again, and before the agent can change any data. An MCP server's standard input and output belong to its
+/// protocol.
+const ONCE: &str = r#"quorate_marker="DIRECTORY/.quorate-released"
+if ! { read -r quorate_done <"$quorate_marker" && [ "$quorate_done" -ge "$quorate_release" ]; } 2>/dev/null; then
+COMMAND </dev/null >&2 || exit
+echo "$quorate_release" >"$quorate_marker" && sync "$quorate_marker" 2>/dev/null
+fi
+exec "$@""#;
+
+/// The job's files that are of no use to an agent. LevelDB and RocksDB keep data in numbered logs.
+const NO_OUTPUT: [&str; 3] = ["*.log", "![0-9]*.log", "*.pid"];
+
 /// A release command, and the job that runs it.
 #[derive(Debug)]
 pub(crate) struct Release {
     pub job: AgentSpec,
+    /// The project's own bundle, if the job saves what it writes beside that code.
+    pub input: Option<Archive>,
     line: String,
 }
 
@@ -40,8 +60,13 @@ pub(crate) fn own_command(spec: &AgentSpec) -> (&String, &[String]) {
     }
 }
 
-pub(crate) fn is_repeated_by(spec: &AgentSpec) -> bool {
-    own_command(spec).1.len() < spec.args.len()
+/// The number of the release that an agent's replicas repeat. The wrapper of 0.4.0, which ran at every start, counts as 0.
+pub(crate) fn repeated_release(spec: &AgentSpec) -> Option<u64> {
+    let [_, script, name, _, ..] = &spec.args[..] else {
+        return None;
+    };
+    let number = || script.lines().next()?.strip_prefix(NUMBER)?.parse().ok();
+    (name == REPEAT).then(|| number().unwrap_or(0))
 }
 
 /// Makes a spec run a shell script, with `name` as `$0` and the spec's own command as the arguments.
@@ -80,20 +105,40 @@ impl Release {
         let (start, end) = script.rsplit_once("FILES").unwrap_or_default();
         wrap(&mut job, &format!("{start}{files}{end}"), "sh");
         let line = command_line(&command.words);
-        Ok(Some(Self { job, line }))
+        Ok(Some(Self {
+            job,
+            input: None,
+            line,
+        }))
     }
 
-    pub fn set_repeated(&self, spec: &mut AgentSpec, is_repeated: bool) {
-        if is_repeated {
-            // An MCP server's standard input and output belong to its protocol.
-            wrap(
-                spec,
-                &format!(r#"{} </dev/null >&2 && exec "$@""#, self.line),
-                REPEAT,
-            );
-        } else {
+    /// Makes the job save what it writes beside its code. A job with a container of its own would save its service's volumes too.
+    pub fn collect_output(&mut self, input: &Archive) {
+        if self.job.has_writable_code() && self.job.container.is_none() {
+            self.job.files = Some(Box::new(FilesPolicy {
+                exclude: NO_OUTPUT.map(String::from).into(),
+                ..FilesPolicy::default()
+            }));
+            self.input = Some(input.clone());
+        }
+    }
+
+    /// Makes each replica run the command once for the release with this number, or with `None` not at all.
+    pub fn set_repeated(&self, spec: &mut AgentSpec, number: Option<u64>) {
+        let Some(number) = number else {
             let (program, args) = own_command(spec);
             (spec.command, spec.args) = (program.clone(), args.to_vec());
-        }
+            return;
+        };
+        // Without `files`, the database outlives the copy of the code only through a link into the state directory.
+        let directory = if spec.keeps_files() || spec.kept_files().is_empty() {
+            "${QUORATE_CODE_DIR:-.}"
+        } else {
+            "$QUORATE_STATE_DIR"
+        };
+        let script = ONCE
+            .replace("DIRECTORY", directory)
+            .replace("COMMAND", &self.line);
+        wrap(spec, &format!("{NUMBER}{number}\n{script}"), REPEAT);
     }
 }
