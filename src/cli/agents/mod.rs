@@ -40,14 +40,15 @@ use super::{
 use crate::{
     client::{AgentAction, Client, ClientError, ExecTarget, Page, types::AgentView},
     model::{Generation, Name, Revision},
+    project::spec::unset::{self, Unset},
     terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate agent`.
 #[derive(Debug, Subcommand)]
 pub enum AgentCommand {
-    /// Deploy an agent from a file or flags, or replace the spec of an existing agent with the same name; to deploy your
-    /// own code, use `quorate deploy`
+    /// Deploy an agent from a file or flags, or deploy an existing one again, which keeps its earlier flags and updates; to
+    /// deploy your own code, use `quorate deploy`
     Deploy {
         /// Agent name
         #[arg(long, required_unless_present = "file", conflicts_with = "file")]
@@ -58,6 +59,8 @@ pub enum AgentCommand {
         discard: DiscardArgs,
         #[command(flatten)]
         spec: Box<SpecArgs>,
+        #[command(flatten)]
+        unset: Unset,
     },
     /// Run a job, stream its output, and exit with its exit code
     Run(Box<job::Run>),
@@ -65,6 +68,9 @@ pub enum AgentCommand {
     Update {
         #[command(flatten)]
         change: Change,
+        /// Remove a setting, such as `schedule`, `env.MODE` or `secrets.NAME` (repeatable)
+        #[arg(long, value_name = "KEY", value_parser = unset::key)]
+        unset: Vec<String>,
         #[command(flatten)]
         discard: DiscardArgs,
         #[command(flatten)]
@@ -192,12 +198,14 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
             how,
             discard,
             spec,
-        } => replace::deploy(context, name, how, discard, &spec).await,
+            unset,
+        } => replace::deploy(context, name, how, discard, &spec, unset).await,
         AgentCommand::Update {
             change,
             discard,
             spec,
-        } => replace::update(context, change, discard, &spec).await,
+            unset,
+        } => replace::update(context, change, discard, &spec, unset).await,
         AgentCommand::Run(asked) => job::run(context, *asked).await,
         AgentCommand::Ls(listing) => {
             listing

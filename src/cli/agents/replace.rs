@@ -3,12 +3,12 @@
 use super::{
     Change, ChangeArgs,
     data_loss::{DiscardArgs, Invocation},
-    rows,
+    find, rows,
     spec::SpecArgs,
     submit::{Outcome, Source, Submission},
     wait,
 };
-use crate::{CliError, Context, client::types::Changed, model::Name};
+use crate::{CliError, Context, client::types::Changed, model::Name, project::spec::unset::Unset};
 
 pub(super) async fn deploy(
     context: &Context,
@@ -16,14 +16,27 @@ pub(super) async fn deploy(
     how: ChangeArgs,
     discard: DiscardArgs,
     spec: &SpecArgs,
+    unset: Unset,
 ) -> Result<(), CliError> {
-    let spec = spec.read()?.named(name)?;
+    let unset = Unset {
+        prefix: spec.prefix.clone(),
+        ..unset
+    };
+    let mut fields = spec.read()?;
+    // The flags may be valid only together with the earlier ones, as `--timezone` is with `--schedule`.
+    let named = fields.name().and_then(|name| name.parse::<Name>().ok());
+    let mut current = None;
+    if let Some(name) = named.as_ref().or(name.as_ref()) {
+        current = find(&context.client, name).await?.map(|agent| agent.spec);
+    }
+    let inputs = fields.merge_overrides(current.as_deref(), &unset);
+    let spec = fields.named(name)?;
     let name = spec.name.to_string();
     Box::pin(replace(
         context,
         Change { name, how },
         discard,
-        Source::Whole(spec),
+        Source::Whole(spec, inputs),
     ))
     .await
 }
@@ -33,8 +46,12 @@ pub(super) async fn update(
     change: Change,
     discard: DiscardArgs,
     spec: &SpecArgs,
+    unset: Vec<String>,
 ) -> Result<(), CliError> {
-    let source = Source::Fields(change.name.clone(), spec.read()?);
+    let mut fields = spec.read()?;
+    fields.unset.keys = unset;
+    fields.unset.prefix = spec.prefix.clone();
+    let source = Source::Fields(change.name.clone(), fields);
     Box::pin(replace(context, change, discard, source)).await
 }
 
@@ -46,9 +63,10 @@ async fn replace(
 ) -> Result<(), CliError> {
     let Context { client, output } = context;
     let Change { name, how } = change;
-    let must_run = matches!(source, Source::Whole(_));
+    let must_run = matches!(source, Source::Whole(..));
     let submission = Submission::prepare(client, source, how.if_version).await?;
     if how.dry_run {
+        submission.check_overrides()?;
         return rows::dry_run(output, &submission.dry_run(client).await?);
     }
     let approved = submission.review(client, discard, Invocation::default()).await?;

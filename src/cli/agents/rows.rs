@@ -139,7 +139,7 @@ fn changed_fields(old: &Value, new: &Value) -> String {
         .flat_map(|spec| spec.keys());
     let changed: BTreeSet<_> = fields
         .map(String::as_str)
-        .filter(|field| old[field] != new[field])
+        .filter(|field| old[field] != new[field] && *field != "last_deploy")
         .collect();
     Vec::from_iter(changed).join(", ")
 }

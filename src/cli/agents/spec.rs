@@ -17,6 +17,8 @@ use crate::{
             Fields, documents,
             env_file::{self, Syntax},
             forms, is_collection, not_a_spec,
+            settings::{adding, nested},
+            unset::file_options,
             variables::{Pairs, Variables},
         },
     },
@@ -61,11 +63,11 @@ pub struct SpecArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) env_file: Vec<PathBuf>,
     /// Provide a secret: `NAME` as a file in $QUORATE_SECRETS, or `NAME=VARIABLE` as an environment variable
-    /// (repeatable; replaces the current list)
+    /// (repeatable)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     pub(crate) secret: Vec<String>,
     /// Provide a config: `NAME` as a file in $QUORATE_CONFIGS, or `NAME=VARIABLE` as an environment variable
-    /// (repeatable; replaces the current list)
+    /// (repeatable)
     #[arg(long, value_name = "NAME[=VARIABLE]")]
     pub(crate) config: Vec<String>,
     /// Set a label on the agent (repeatable)
@@ -128,8 +130,7 @@ pub struct SpecArgs {
     /// Publish the agent for callers without a token; an admin must allow that with `quorate gateway allow`
     #[arg(long)]
     pub(crate) public: bool,
-    /// Also serve the agent at this host name; an admin must allow it with `quorate gateway allow-host` (repeatable; replaces the
-    /// current list)
+    /// Also serve the agent at this host name; an admin must allow it with `quorate gateway allow-host` (repeatable)
     #[arg(long, value_name = "HOST")]
     pub(crate) host: Vec<String>,
     /// Time between the stop signal and SIGKILL, such as 30s
@@ -139,19 +140,19 @@ pub struct SpecArgs {
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) drain: Option<u64>,
     /// Subscribe to message topics, such as `market.*`; `*` matches one dot-separated segment, and a trailing `>` matches the
-    /// rest (repeatable; replaces the current list)
+    /// rest (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) subscribe: Vec<String>,
     /// Allow sending messages to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as
-    /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable; replaces the current list)
+    /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) allow_send: Vec<String>,
     /// Allow calls through Quorate's proxy to agents outside the agent's prefix, which is its name up to the first `-` or `.`
-    /// (repeatable; replaces the current list)
+    /// (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) allow_call: Vec<String>,
     /// Allow subscribing at run time to message topics outside the agent's prefix, which is its name up to the first `-`
-    /// or `.` (repeatable; replaces the current list)
+    /// or `.` (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) allow_read: Vec<String>,
     /// Give the agent keys, which are addressed as AGENT@KEY and each have their own state, timers and message order
@@ -172,8 +173,8 @@ pub struct SpecArgs {
     /// Autoscale between this number of replicas and --replicas, by the backlog of messages and the calls in flight
     #[arg(long, value_name = "COUNT")]
     pub(crate) min_replicas: Option<u32>,
-    /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; null removes a field, as in
-    /// `env.OLD=null` (repeatable)
+    /// Set any other spec field to a YAML value, such as `health={kind: tcp, port: 80}`; a list replaces the current one,
+    /// and null removes a field, as in `env.OLD=null` (repeatable)
     #[arg(long, value_name = "FIELD=VALUE", value_parser = pair)]
     pub(crate) set: Vec<(String, String)>,
     #[arg(skip)]
@@ -209,6 +210,7 @@ impl SpecArgs {
     pub(crate) fn flags(&self) -> Result<Vec<Value>, CliError> {
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
         let mut patches: Vec<_> = given.map(|(field, value)| nested(field, value)).collect();
+        patches.extend(self.entries());
         for (field, text) in &self.set {
             let invalid = |why: String| not_a_spec(&format!("`--set {field}`"), &why);
             let mut patch = nested(field, documents::parse_field(field, text).map_err(invalid)?);
@@ -233,20 +235,43 @@ impl SpecArgs {
         choices.collect()
     }
 
+    /// The patches of the flags that add to a list.
+    fn entries(&self) -> Vec<Value> {
+        let mut patches = Vec::new();
+        for (list, given) in [("secrets", &self.secret), ("configs", &self.config)] {
+            patches.extend(given.iter().map(|one| match one.split_once('=') {
+                Some((name, env)) => adding(list, json!({"name": name, "env": env})),
+                None => adding(list, json!({"name": one})),
+            }));
+        }
+        for (list, given) in [
+            ("subscribe", &self.subscribe),
+            ("allow.send", &self.allow_send),
+            ("allow.call", &self.allow_call),
+            ("allow.read", &self.allow_read),
+            ("expose.hosts", &self.host),
+        ] {
+            patches.extend(given.iter().map(|one| adding(list, json!(one))));
+        }
+        patches
+    }
+
+    fn document(
+        &self,
+        document: Value,
+        source: String,
+        variables: &mut Variables,
+    ) -> Result<Fields, CliError> {
+        if self.interpolate {
+            Fields::interpolated(document, source, variables)
+        } else {
+            Fields::of(document, source)
+        }
+    }
+
     /// Null for those that were left out.
     fn options(&self) -> Vec<(&'static str, Value)> {
         let word = |word: &Option<String>| json!(word.as_ref().map(|word| word.replace('-', "_")));
-        let inputs = |all: &[String]| {
-            let each = all.iter().map(|one| match one.split_once('=') {
-                Some((name, env)) => json!({"name": name, "env": env}),
-                None => json!({"name": one}),
-            });
-            if all.is_empty() {
-                Value::Null
-            } else {
-                each.collect()
-            }
-        };
         let pairs = |all: &[(String, String)]| {
             if all.is_empty() {
                 Value::Null
@@ -254,7 +279,6 @@ impl SpecArgs {
                 all.iter().cloned().collect()
             }
         };
-        let list = |all: &[String]| json!(Some(all).filter(|all| !all.is_empty()));
         vec![
             ("image", json!(self.image)),
             ("command", json!(self.command.first())),
@@ -262,8 +286,6 @@ impl SpecArgs {
             ("replicas", json!(self.replicas)),
             ("env", pairs(&self.env)),
             ("labels", pairs(&self.label)),
-            ("secrets", inputs(&self.secret)),
-            ("configs", inputs(&self.config)),
             ("working_dir", json!(self.working_dir)),
             ("checkpoint.directory", json!(self.state_dir.then_some(true))),
             ("files.keep", json!(self.keep_files)),
@@ -284,10 +306,6 @@ impl SpecArgs {
             ),
             ("stop_grace_seconds", json!(self.stop_grace)),
             ("drain_seconds", json!(self.drain)),
-            ("subscribe", list(&self.subscribe)),
-            ("allow.send", list(&self.allow_send)),
-            ("allow.call", list(&self.allow_call)),
-            ("allow.read", list(&self.allow_read)),
             ("keyed", json!(self.keyed.then_some(true))),
             (
                 "kind",
@@ -300,19 +318,24 @@ impl SpecArgs {
             ("autoscale.min", json!(self.min_replicas)),
             ("expose.protocol", json!(self.expose)),
             ("expose.auth", json!(self.public.then_some("none"))),
-            ("expose.hosts", list(&self.host)),
         ]
     }
 }
 
 impl SpecFlags for SpecArgs {
+    fn name_over(&self, name: Option<&Value>) -> Option<String> {
+        let document = json!({"name": name});
+        let mut fields = self
+            .document(document, String::new(), &mut Variables::of_process())
+            .ok()?;
+        fields.patches.extend(self.flags().ok()?);
+        fields.prefixed(&self.prefix).name().map(str::to_owned)
+    }
+
     fn read_over(&self, document: Value, source: String) -> Result<Fields, CliError> {
         let mut variables = Variables::of_process();
-        let mut fields = if self.interpolate {
-            Fields::interpolated(document, source, &mut variables)?
-        } else {
-            Fields::of(document, source)?
-        };
+        let mut fields = self.document(document, source, &mut variables)?;
+        fields.options = file_options(self.file.as_deref(), self.interpolate);
         let syntax = if self.interpolate {
             Syntax::Interpolated
         } else {
@@ -338,12 +361,4 @@ fn require_set(path: &Path, variables: &mut Variables) -> Result<(), CliError> {
             "single quotes also keep a `$` literal",
         )
     })
-}
-
-/// `a.b` and a value as `{a: {b: value}}`. The key of a label may have dots of its own.
-fn nested(field: &str, value: Value) -> Value {
-    match field.split_once('.') {
-        Some((outer, inner)) => json!({outer: {inner: value}}),
-        None => json!({field: value}),
-    }
 }

@@ -27,8 +27,8 @@ use crate::{
 /// The options that choose between a Dockerfile and a code bundle.
 #[derive(Debug, Args)]
 pub(super) struct DockerfileArgs {
-    /// Build the project's Dockerfile, or this file in the project, and upload the image [default: only if no command is
-    /// given or inferred]
+    /// Build the project's Dockerfile, or this file in the project, and upload the image [default: as the agent was
+    /// deployed; for a new one, only if no command is given or inferred]
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = DOCKERFILE, conflicts_with = "image")]
     pub dockerfile: Option<PathBuf>,
     /// Upload the project's files even if it has a Dockerfile
@@ -38,28 +38,15 @@ pub(super) struct DockerfileArgs {
 
 impl Plan {
     /// The plan for a project that is to be deployed from its Dockerfile.
-    pub(super) async fn choose(
-        deployment: &Deployment<'_>,
-        project: &Project,
-    ) -> Result<Option<Self>, CliError> {
-        let Some(plan) = Self::of(deployment.args.options(), project)? else {
+    pub(super) fn choose(deployment: &Deployment<'_>, project: &Project) -> Result<Option<Self>, CliError> {
+        let plan = Self::of(deployment.args.options(), project)?;
+        if plan.as_ref().is_some_and(|plan| plan.is_optional) {
+            eprintln!(
+                "the project runs from its files, so its Dockerfile is not used; pass --dockerfile to build it"
+            );
             return Ok(None);
-        };
-        if !plan.is_optional {
-            return Ok(Some(plan));
         }
-        for draft in &plan.drafts {
-            match deployment.context.client.agent(&draft.spec.name).await {
-                Ok(agent) if agent.spec.image_upload.is_some() => return Ok(Some(plan)),
-                // A dry run of a code bundle needs no cluster.
-                Err(error) if error.code() != Some("not_found") && !deployment.args.dry_run => {
-                    return Err(error.into());
-                }
-                _ => {}
-            }
-        }
-        eprintln!("the project has a command, so its Dockerfile is not used; pass --dockerfile to build it");
-        Ok(None)
+        Ok(plan)
     }
 
     pub(super) async fn deploy(
@@ -100,6 +87,7 @@ impl Plan {
                 deployment.context.output.print_result(&text, &data)
             })?;
             let drafts = Vec::from_iter(&self.drafts);
+            super::plan::check_overrides(project, &drafts)?;
             return Box::pin(deployment.order_within_quota(&drafts, None))
                 .await
                 .map(drop);

@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout};
 use self::submit::Deployed;
 use super::{
     CliError, Context,
-    agents::{apply::quota::reordered, data_loss::DiscardArgs, rows, spec::SpecArgs, submit::Approved},
+    agents::{apply::quota::reordered, data_loss::DiscardArgs, find, rows, spec::SpecArgs, submit::Approved},
     args::confirm::ConfirmArgs,
     gateway,
     output::bytes,
@@ -62,6 +62,7 @@ use crate::{
         node_packages,
         options::Options,
         python::{PythonProject, Wanted},
+        spec::unset::Unset,
     },
     terminal::units::lifetime,
 };
@@ -104,6 +105,8 @@ pub struct DeployArgs {
     dockerfile: dockerfile::DockerfileArgs,
     #[command(flatten)]
     pub(crate) spec: SpecArgs,
+    #[command(flatten)]
+    pub(crate) unset: Unset,
     /// The global `--verbose`.
     #[arg(skip)]
     pub(crate) verbose: bool,
@@ -120,6 +123,7 @@ impl DeployArgs {
             has_command: !self.spec.command.is_empty(),
             has_host: !self.spec.host.is_empty(),
             has_image: self.spec.image.is_some(),
+            unset: &self.unset,
             flags: &self.spec,
         }
     }
@@ -155,13 +159,20 @@ impl Deployment<'_> {
     async fn build(&self, location: &Location) -> Result<Built, CliError> {
         let (began, mut project) = (Instant::now(), Project::read(location.clone())?);
         project.build().await?;
+        for name in specs::names(&project, self.args.options()) {
+            // An invalid name is reported with its place in the file.
+            if name.parse::<Name>().is_ok() {
+                let agent = self.lookup(find(&self.context.client, &name)).await?;
+                project.existing.extend(agent.flatten().map(|agent| agent.spec));
+            }
+        }
         node_packages::provide(self.args.options(), &mut project).await?;
         Ok(Built { project, began })
     }
 
     async fn deploy(&self, Built { project, began }: Built) -> Result<(), CliError> {
         changes::save::check(self.args, &project)?;
-        if let Some(plan) = DockerfilePlan::choose(self, &project).await? {
+        if let Some(plan) = DockerfilePlan::choose(self, &project)? {
             if project
                 .settings
                 .keep_files
@@ -175,7 +186,7 @@ impl Deployment<'_> {
                 ));
             }
             Box::pin(plan.deploy(self, &project, began)).await?;
-            return changes::save::offer(self.args, &project);
+            return changes::save::write(self.args, &project);
         }
         let (dir, listing, source) = list_project(project.clone()).await?;
         let sources = Sources {
@@ -191,6 +202,7 @@ impl Deployment<'_> {
             leftovers.report();
             let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
             drafts.iter().try_for_each(|draft| self.describe(draft, &code))?;
+            plan::check_overrides(&project, &drafts)?;
             let release = plan.release.as_ref().map(|(release, _)| release);
             return Box::pin(self.order_within_quota(&drafts, release))
                 .await
@@ -235,7 +247,7 @@ impl Deployment<'_> {
             rolled_out?;
         }
         leftovers.report();
-        changes::save::offer(self.args, &project)
+        changes::save::write(self.args, &project)
     }
 
     /// Packs the code, and assembles the agents with their dependencies.

@@ -9,7 +9,7 @@ use crate::{
         submit::{Approved, Submission},
     },
     model::AgentSpec,
-    project::drafts::Draft,
+    project::{directory::Project, drafts::Draft},
 };
 
 /// The agents of a deployment that may go ahead.
@@ -61,6 +61,23 @@ impl Deployment<'_> {
         }
         Ok(Reviewed { agents, starts_anew })
     }
+}
+
+/// What a review says about overrides, for a dry run, which has no review.
+pub(super) fn check_overrides(project: &Project, drafts: &[&Draft]) -> Result<(), CliError> {
+    for current in &project.existing {
+        if let Some(draft) = drafts.iter().find(|draft| draft.spec.name == current.name) {
+            draft
+                .inputs
+                .notice(current)
+                .iter()
+                .for_each(|line| eprintln!("{line}"));
+            draft
+                .inputs
+                .check(current, &draft.inputs.over(&draft.spec, current)?)?;
+        }
+    }
+    Ok(())
 }
 
 /// An agent that does not come from a project is replaced only if the user has named it.

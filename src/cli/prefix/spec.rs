@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Tells the runner the prefix, so that the program can use its names without it: for files, and in the local API.
-const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
+pub(crate) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
 
 /// The fields that name an object. `*` stands for each entry of a list or a map.
 const OF_SPEC: [(&str, Rule); 12] = [
@@ -69,8 +69,11 @@ impl Prefix {
         let has_renamed_file = patches
             .iter()
             .flat_map(|patch| [&patch["secrets"], &patch["configs"]])
-            .filter_map(Value::as_array)
-            .flatten()
+            // A flag's entry is the only value of a table.
+            .flat_map(|list| {
+                let added = list.as_object().into_iter().flat_map(serde_json::Map::values);
+                list.as_array().into_iter().flatten().chain(added)
+            })
             .any(|input| {
                 input["env"].is_null()
                     && input["name"]

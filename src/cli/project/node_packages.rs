@@ -15,8 +15,12 @@ use super::{
     dockerfile,
     infer::Sources,
     options::Options,
+    spec::unset::COMMAND_OPTION,
 };
-use crate::{model::digest::Digest, terminal::error::CliError};
+use crate::{
+    model::{AgentSpec, digest::Digest},
+    terminal::error::CliError,
+};
 
 const STAMP: &str = "node_modules/.quorate-installed";
 
@@ -47,7 +51,13 @@ const OUTPUTS: [&str; 6] = ["dist", "build", "lib", "out", ".next", ".output"];
 pub(crate) async fn provide(options: Options<'_>, project: &mut Project) -> Result<(), CliError> {
     let (root, settings) = (project.location.root.clone(), &project.settings);
     let has = |name: &str| root.join(name).exists();
+    let had_command = |current: &AgentSpec| {
+        let record = current.last_deploy.as_deref();
+        record.is_some_and(|record| record.options.contains_key(COMMAND_OPTION))
+            && !options.unset.covers(COMMAND_OPTION, &serde_json::Value::Null)
+    };
     let is_inferred = !options.has_command
+        && !project.existing.iter().any(|current| had_command(current))
         && !project.spec.contains_key("command")
         && settings.agents.is_none()
         && settings.build.is_none()

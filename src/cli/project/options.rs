@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::spec::Fields;
+use super::spec::{Fields, unset::Unset};
 use crate::{model::Name, prefix::Prefix, terminal::error::CliError};
 
 /// The options of `quorate deploy`, as far as they concern the project.
@@ -22,11 +22,15 @@ pub(crate) struct Options<'a> {
     pub has_host: bool,
     /// Whether the flags give an image.
     pub has_image: bool,
+    pub unset: &'a Unset,
     pub flags: &'a dyn SpecFlags,
 }
 
 /// The flags that set fields of a spec.
 pub(crate) trait SpecFlags {
+    /// The agent's name, given the `name` of its document. It reads no file, which may be a pipe.
+    fn name_over(&self, name: Option<&Value>) -> Option<String>;
+
     /// The fields of a parsed document, with the flags on top. `source` names the document in errors.
     fn read_over(&self, document: Value, source: String) -> Result<Fields, CliError>;
 }

@@ -91,7 +91,7 @@ impl AgentView {
 
     /// Whether there is an environment to hide.
     pub fn has_environment(&self) -> bool {
-        !self.spec.env.is_empty() || has_driver_options(&self.spec)
+        !self.spec.env.is_empty() || has_driver_options(&self.spec) || self.spec.last_deploy.is_some()
     }
 }
 
@@ -236,6 +236,10 @@ fn has_driver_options(spec: &AgentSpec) -> bool {
 
 /// Hides the values of a spec's environment and of its volumes' options, which may be passwords.
 pub fn hide_environment(spec: &mut Arc<AgentSpec>) {
+    // Its digests would let a viewer test guesses of a password.
+    if spec.last_deploy.is_some() {
+        Arc::make_mut(spec).last_deploy = None;
+    }
     if !spec.env.is_empty() || has_driver_options(spec) {
         let spec = Arc::make_mut(spec);
         let mounts = spec

@@ -11,8 +11,8 @@ use utoipa::{
 use crate::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, ContainerSpec,
     Dependency, DisconnectPolicy, Expose, FilesPolicy, Handover, HealthCheck, Injection, InputKey, Labels,
-    LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy, UpdatePolicy,
-    UploadedImage,
+    LastDeploy, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy,
+    UpdatePolicy, UploadedImage,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
@@ -216,6 +216,10 @@ pub struct AgentSpec {
     /// program's own outgoing connections and published ports are not held. An update or a rollback that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<bool>,
+    /// Tells the next deployment which settings came from flags and updates. `quorate deploy`, `agent deploy` and `apply` set this
+    /// field. An update that omits it leaves it unchanged, and viewers do not see it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_deploy: Option<Box<LastDeploy>>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::next::Motto::is_none")]
@@ -275,7 +279,8 @@ named!(
         "depends_on",
         "files",
         "at_most_once",
-        "sync"
+        "sync",
+        "last_deploy"
     ]
 );
 
@@ -310,7 +315,7 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::cluster::next::SINCE;
         }
-        if self.conflict_choices().next().is_some() {
+        if self.conflict_choices().next().is_some() || self.last_deploy.is_some() {
             return 5;
         }
         crate::Versions::FLOOR
@@ -377,6 +382,7 @@ impl AgentSpec {
             bundles: self.bundles.clone(),
             files: self.files.clone(),
             sync: self.sync,
+            last_deploy: self.last_deploy.clone(),
             ..other.clone()
         };
         *self == but_for_policies

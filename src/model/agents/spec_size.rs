@@ -49,6 +49,10 @@ impl AgentSpec {
             + self.hub_bytes()
             + self.expose.as_deref().map_or(0, Expose::bytes)
             + self.bundles.as_ref().map_or(0, |_| BUNDLES_BYTES)
+            + self
+                .last_deploy
+                .as_ref()
+                .map_or(0, |record| record.bytes() as u64)
             + labels
             + fixed
                 .chain(more)

@@ -114,6 +114,7 @@ impl AgentSpec {
         self.check_at_most_once()?;
         self.check_sleep()?;
         self.check_expose()?;
+        self.check_last_deploy()?;
         self.check_update()
     }
 

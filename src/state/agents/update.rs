@@ -36,7 +36,7 @@ impl State {
         let runs = known.desired == Desired::Running;
         match edit {
             AgentEdit::Update(spec) => {
-                self.update(known, spec.clone(), "the spec was updated")?;
+                self.update(known, with_record_of(&known.spec, spec), "the spec was updated")?;
                 self.restore_added_grants(known.id, &known.spec);
             }
             AgentEdit::Scale(replicas) if *replicas == known.spec.replicas => {}
@@ -101,6 +101,11 @@ impl State {
             return Ok(());
         }
         self.admit_spec(known, &spec)?;
+        // A new record alone must not push a working generation out of the history.
+        if spec.last_deploy != known.spec.last_deploy && spec.has_settings_of(&known.spec) {
+            self.change_agent(known.id, |agent| agent.spec = spec);
+            return Ok(());
+        }
         if spec.image_key() != known.spec.image_key() {
             self.check_image(&spec)?;
         }
@@ -271,6 +276,16 @@ impl State {
         }
         spec
     }
+}
+
+/// An update that is not a deployment keeps the record of the last one, from which the next one learns what was updated.
+fn with_record_of(current: &AgentSpec, spec: &Arc<AgentSpec>) -> Arc<AgentSpec> {
+    let mut spec = spec.clone();
+    if spec.last_deploy.is_none() && current.last_deploy.is_some() {
+        let record = &mut Arc::make_mut(&mut spec).last_deploy;
+        record.clone_from(&current.last_deploy);
+    }
+    spec
 }
 
 fn with_files_of(current: &AgentSpec, mut spec: Arc<AgentSpec>) -> Arc<AgentSpec> {

@@ -59,24 +59,11 @@ async fn a_procfile_runs_its_release_command_first_and_a_failed_one_changes_noth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_is_asked_before_a_setting_is_lost_and_a_script_is_warned() {
+async fn a_terminal_is_asked_before_another_project_is_replaced_and_a_script_is_warned() {
     let stage = Stage::with_processes(&[]).await;
     let project = Project::new(&stage, "shop");
     project.says("one");
-    let spec = async || stage.client.agent("shop").await.unwrap().spec;
-    let with_flags = "deploy shop --no-wait --state-dir --env MODE=fast";
-    stage.ok(with_flags).await;
-    assert!(!on_terminal(&stage, "deploy shop --no-wait", "n\n").await);
-    assert!(spec().await.has_state_dir());
-    let (_, said) = deploy(&stage, "shop --no-wait --state-dir").await;
-    assert!(
-        said.contains("warning: this removes env.MODE from") && !said.contains("fast"),
-        "{said}"
-    );
-
-    assert!(on_terminal(&stage, with_flags, "y\n").await);
-    assert_eq!(deploy(&stage, "shop --no-wait").await.0["changed"], false);
-    assert_eq!(json!(spec().await.env), json!({"MODE": "fast"}));
+    stage.ok("deploy shop --no-wait --state-dir").await;
 
     let other = Project::new(&stage, "other");
     other.says("two");

@@ -46,7 +46,7 @@ async fn a_wait_fails_when_another_change_undoes_its_own() {
         // The new replica never reports that it is ready.
         let waiting = begin(
             &stage,
-            &format!("agent deploy --name {name} --set health.kind=ready --wait -- {IDLE}"),
+            &format!("agent deploy --name {name} --reset --set health.kind=ready --wait -- {IDLE}"),
         )
         .await;
         stage.ok(&format!("agent {other} {name}")).await;

@@ -172,7 +172,7 @@ async fn updates_by_the_command_line_keep_unknown_fields() {
 
     let file = newer.cluster.dir.path().join("web.json");
     fs::write(file, json!({"name": "web", "command": "true"}).to_string()).unwrap();
-    for line in ["apply -f web.json", "agent deploy -f web.json"] {
+    for line in ["apply -f web.json --reset", "agent deploy -f web.json --reset"] {
         newer.cli(line).await;
         let put = newer.put();
         assert_eq!(

@@ -340,12 +340,12 @@ class Agents(ActionTest):
         with page.expect_download() as download:
             page.get_by_role("button", name="edited.json").click()
         download.value.save_as(self.cluster.home / "edited.json")
-        self.cluster.cli("agent", "deploy", "-f", "edited.json", "--dry-run")
+        self.cluster.cli("agent", "deploy", "-f", "edited.json", "--reset", "--dry-run")
 
         # A new state changes the agent's version, but not its spec, so the write is repeated.
         self.expect_status(412)
         self.cluster.cli("agent", "pause", "edited", "--wait")
-        self.submit_matching(page, "Apply", r"quorate agent deploy -f edited\.json --if-version \d+")
+        self.submit_matching(page, "Apply", r"quorate agent deploy -f edited\.json --reset --if-version \d+")
         self.assertEqual(self.spec("edited"), before | {"env": {"PASSWORD": "kept", "MODE": "fast"}})
 
     def test_a_concurrent_edit_is_not_overwritten(self) -> None:

@@ -124,6 +124,7 @@ impl Changes {
                     .push(ValueChange::of_secret(client, name, data).await?),
                 Object::Agent {
                     spec,
+                    inputs,
                     keeps_bundles,
                     wave,
                     copied_files,
@@ -136,7 +137,7 @@ impl Changes {
                     };
                     let name = spec.name.clone();
                     let submission =
-                        Submission::prepare(client, Source::Applied(*spec, complete), None).await?;
+                        Submission::prepare(client, Source::Applied(*spec, *inputs, complete), None).await?;
                     changes.agents.push(AgentChange {
                         name,
                         submission,

@@ -25,6 +25,9 @@ pub(crate) async fn diff(context: &Context, files: Files) -> Result<(), CliError
             submission.wanted_json(),
         )
     });
+    for agent in &changes.agents {
+        agent.submission.report_overrides();
+    }
     let mut differs = false;
     for (kind, name, current, wanted) in values.chain(agents) {
         let mut fields = BTreeMap::new();

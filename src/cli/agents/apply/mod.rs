@@ -1,8 +1,8 @@
 //! `quorate apply` and `quorate diff`: files with several agents and configs, and Compose files.
 //!
 //! All files are read, and checked against the quotas, before any object is changed. The objects are then changed one by one, configs
-//! and secrets first, so a failure may leave a part done; the same command does the rest. Nothing is ever removed, and an agent
-//! keeps its uploaded code unless its spec sets `bundles`.
+//! and secrets first, so a failure may leave a part done; the same command does the rest. No object is ever removed. An agent
+//! keeps its overrides, and its uploaded code unless its spec sets `bundles`.
 
 mod bundles;
 mod changes;
@@ -32,13 +32,14 @@ use crate::{
     CliError, Context,
     client::Client,
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, text::escaped},
-    prefix::Prefix,
     project::{
         compose::{self, Services, is_compose},
         spec::{
             Fields, documents,
             env_file::{self, Syntax},
             is_collection,
+            overrides::Inputs,
+            unset::{Unset, file_options},
             variables::{Pairs, Variables},
         },
     },
@@ -63,6 +64,8 @@ pub struct Files {
     env_file: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) compose: ComposeArgs,
+    #[command(flatten)]
+    unset: Unset,
 }
 
 /// What to apply.
@@ -107,6 +110,7 @@ enum Object {
     Secret(Name, Bytes),
     Agent {
         spec: Box<AgentSpec>,
+        inputs: Box<Inputs>,
         /// Whether an existing agent keeps the code that `quorate deploy` uploaded.
         keeps_bundles: bool,
         /// The length of its longest chain of dependencies.
@@ -130,8 +134,9 @@ fn objects(
     path: &Path,
     documents: Vec<Value>,
     mut variables: Option<&mut Variables>,
-    prefix: &Prefix,
+    unset: &Unset,
 ) -> Result<Vec<Object>, CliError> {
+    let prefix = &unset.prefix;
     let (mut all, mut agents) = (Vec::new(), Vec::new());
     for mut document in documents {
         if !is_collection(&document) {
@@ -171,9 +176,11 @@ fn objects(
             Some(variables) => Fields::interpolated(agent, source, variables)?,
             None => Fields::of(agent, source)?,
         };
-        let spec = Box::new(fields.prefixed(prefix).named(None)?);
+        let mut fields = fields.prefixed(prefix);
+        fields.options = file_options(Some(path), variables.is_some());
         all.push(Object::Agent {
-            spec,
+            inputs: Box::new(fields.merge_overrides(None, unset)),
+            spec: Box::new(fields.named(None)?),
             keeps_bundles,
             wave: 0,
             copied_files: Vec::new(),
@@ -184,6 +191,13 @@ fn objects(
 }
 
 impl Files {
+    fn unset(&self) -> Unset {
+        Unset {
+            prefix: self.compose.prefix.clone(),
+            ..self.unset.clone()
+        }
+    }
+
     /// The environment, on top of the files of `--env-file`, or else of `.env` next to the first Compose file.
     fn variables(&self, compose_file: Option<&Path>) -> Result<Variables, CliError> {
         if !self.env_file.is_empty() && compose_file.is_none() && !self.interpolate {
@@ -226,6 +240,7 @@ impl Files {
                 .agents
                 .into_iter()
                 .map(|(spec, wave, copied_files)| Object::Agent {
+                    inputs: Box::new(Inputs::of_spec(&spec, &self.unset())),
                     spec: Box::new(spec),
                     keeps_bundles: false,
                     wave,
@@ -251,7 +266,7 @@ impl Files {
         let mut all = Vec::new();
         for (path, specs) in spec_files {
             let variables = self.interpolate.then_some(&mut variables);
-            all.extend(objects(path, specs, variables, &self.compose.prefix)?);
+            all.extend(objects(path, specs, variables, &self.unset())?);
         }
         let services = self.compose.options().services(project, &mut variables)?;
         let mut seen = BTreeSet::new();
@@ -313,7 +328,9 @@ pub(crate) async fn apply(context: &Context, asked: Apply) -> Result<(), CliErro
             ..Invocation::default()
         };
         let mut approved = None;
-        if !asked.dry_run {
+        if asked.dry_run {
+            submission.check_overrides()?;
+        } else {
             approved = Some(submission.review(client, asked.discard, invocation).await?);
         }
         reviewed.push((agent.name, agent.wave, result, approved));

@@ -8,6 +8,7 @@
 
 mod digest;
 mod project;
+mod record;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,11 +25,14 @@ use crate::{
     },
     containers::container::condition,
     model::{
-        AgentSpec, Generation, Revision,
+        AgentSpec, Generation, LastDeploy, Revision,
         unknown::{StandIns, restore},
     },
     prefix::spec::keep_job_unchanged,
-    project::{drafts::Draft, spec::Fields},
+    project::{
+        drafts::Draft,
+        spec::{Fields, overrides::Inputs, without_record},
+    },
 };
 
 /// How often an update is attempted on an agent that changes between the read and the write.
@@ -39,12 +43,12 @@ pub(crate) type Complete = fn(&Value, &mut Value);
 
 /// Where a spec comes from, which decides what it inherits from the agent's current spec.
 pub(crate) enum Source {
-    /// `agent deploy`: a whole spec. It inherits only the settings that protect data.
-    Whole(AgentSpec),
+    /// `agent deploy`: a whole spec. It inherits the agent's overrides, and the settings that protect data.
+    Whole(AgentSpec, Inputs),
     /// `apply`: like `Whole`, but the caller completes the spec.
-    Applied(AgentSpec, Complete),
-    /// `deploy`: like `Whole`, but it also inherits the number of replicas, unless the project sets it.
-    Project { spec: AgentSpec, sets_replicas: bool },
+    Applied(AgentSpec, Inputs, Complete),
+    /// `deploy`: like `Whole`, but a new commit with the same code is no change.
+    Project(AgentSpec, Inputs),
     /// `agent update`: some fields, on top of the current spec of the agent with this name or id.
     Fields(String, Fields),
     /// `agent run` and release commands: a job that replaces a finished one.
@@ -53,16 +57,21 @@ pub(crate) enum Source {
 
 impl Source {
     pub(crate) fn of_draft(draft: &Draft) -> Self {
-        Self::Project {
-            spec: draft.spec.clone(),
-            sets_replicas: draft.sets_replicas,
+        Self::Project(draft.spec.clone(), draft.inputs.clone())
+    }
+
+    /// What a deployment was given. The other sources leave the agent's record alone.
+    fn inputs(&self) -> Option<&Inputs> {
+        match self {
+            Self::Whole(_, inputs) | Self::Applied(_, inputs, _) | Self::Project(_, inputs) => Some(inputs),
+            Self::Fields(..) | Self::Job(_) => None,
         }
     }
 
     fn name(&self) -> &str {
         match self {
             Self::Fields(name, _) => name,
-            Self::Whole(spec) | Self::Applied(spec, _) | Self::Project { spec, .. } | Self::Job(spec) => {
+            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec) => {
                 spec.name.as_str()
             }
         }
@@ -72,7 +81,7 @@ impl Source {
     fn initial(&self) -> Option<&AgentSpec> {
         match self {
             Self::Fields(..) => None,
-            Self::Whole(spec) | Self::Applied(spec, _) | Self::Project { spec, .. } | Self::Job(spec) => {
+            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec) => {
                 Some(spec)
             }
         }
@@ -80,8 +89,7 @@ impl Source {
 
     /// The spec that replaces that of an existing agent, both parsed and as JSON. `sent` is the current spec as the manager sent it.
     fn successor(&self, current: &AgentSpec, sent: &Value) -> Result<(AgentSpec, Value), CliError> {
-        let inherit = |spec: &AgentSpec| {
-            let mut spec = spec.clone();
+        let inherit = |mut spec: AgentSpec| {
             spec.inherit_defaults(current);
             keep_job_unchanged(&mut spec, current);
             spec
@@ -93,28 +101,33 @@ impl Source {
                     <AgentSpec as Deserialize>::deserialize(&wanted).unwrap_or_else(|_| current.clone());
                 return Ok((spec, wanted));
             }
-            Self::Whole(spec) | Self::Applied(spec, _) => inherit(spec),
-            Self::Project { spec, sets_replicas } => {
-                project::successor(inherit(spec), *sets_replicas, current)
+            Self::Whole(spec, inputs) | Self::Applied(spec, inputs, _) => {
+                inherit(inputs.over(spec, current)?)
             }
+            Self::Project(spec, inputs) => project::successor(inherit(inputs.over(spec, current)?), current),
             Self::Job(spec) => spec.clone(),
         };
         // No file can set the fields of a newer manager, so they are kept.
         let mut wanted = json!(spec);
-        restore(&json!(current), sent, &mut wanted, StandIns::Literal);
+        restore(
+            &without_record(json!(current)),
+            sent,
+            &mut wanted,
+            StandIns::Literal,
+        );
         Ok((spec, wanted))
     }
 
     /// Whether the result depends so much on the current spec that a concurrent change must not be overwritten.
     fn needs_same_version(&self) -> bool {
-        matches!(self, Self::Project { .. } | Self::Fields(..))
+        !matches!(self, Self::Job(_))
     }
 }
 
 /// An existing agent.
 struct Current {
     agent: AgentView,
-    /// Its spec as the manager sent it, with the fields that this program does not know.
+    /// Its spec as the manager sent it, with the fields that this program does not know, and without its record.
     sent: Value,
 }
 
@@ -157,7 +170,7 @@ impl Submission {
             }
             (found, _) => {
                 let (agent, mut json) = found?;
-                let sent = json["spec"].take();
+                let sent = without_record(json["spec"].take());
                 let (spec, wanted) = source.successor(&agent.spec, &sent)?;
                 (Some(Current { agent, sent }), spec, wanted)
             }
@@ -179,7 +192,7 @@ impl Submission {
         if !matches!(self.source, Source::Fields(..) | Source::Job(_)) {
             digest::resolve(client, self.source.name(), sent, &mut self.wanted).await?;
         }
-        if let Source::Applied(_, complete) = &self.source {
+        if let Source::Applied(_, _, complete) = &self.source {
             complete(sent, &mut self.wanted);
         }
         Ok(())
@@ -213,7 +226,7 @@ impl Submission {
     fn known_spec(&self) -> Option<AgentSpec> {
         match self.source {
             // A project sets only fields that this program knows, and the others are carried over unchanged.
-            Source::Project { .. } => Some(self.spec()),
+            Source::Project(..) => Some(self.spec()),
             _ => self.parsed(),
         }
     }
@@ -240,6 +253,7 @@ impl Submission {
         discard: DiscardArgs,
         invocation: Invocation<'_>,
     ) -> Result<Approved, CliError> {
+        self.check_overrides()?;
         match self.agent() {
             None => warn_of_separate_files(&self.spec),
             // A finished job has no running replica that could lose files.
@@ -285,14 +299,33 @@ impl Approved {
 }
 
 async fn write(client: &Client, submission: &Submission) -> Result<(Outcome, Revision), ClientError> {
-    let Submission { source, wanted, .. } = submission;
+    let record = submission.record();
+    match write_with(client, submission, record.as_ref()).await {
+        Err(error) if record.is_some() && record::is_too_new(&error) => {
+            write_with(client, submission, None).await
+        }
+        written => written,
+    }
+}
+
+async fn write_with(
+    client: &Client,
+    submission: &Submission,
+    record: Option<&LastDeploy>,
+) -> Result<(Outcome, Revision), ClientError> {
+    let source = &submission.source;
     let Some(agent) = submission.agent() else {
-        let created = client.deploy_agent(&submission.spec).await?;
+        let spec = AgentSpec {
+            last_deploy: record.cloned().map(Box::new),
+            ..submission.spec.clone()
+        };
+        let created = client.deploy_agent(&spec).await?;
         let revision = created.version;
         return Ok((Outcome::Created(created), revision));
     };
     // The other commands print the revision of their write, so they write even an unchanged spec.
-    if matches!(source, Source::Applied(..) | Source::Project { .. }) && !submission.is_change() {
+    let is_unchanged = matches!(source, Source::Applied(..) | Source::Project(..)) && !submission.is_change();
+    if is_unchanged && record.is_none() {
         return Ok((Outcome::Unchanged, agent.version));
     }
     let condition = match submission.if_version {
@@ -300,10 +333,17 @@ async fn write(client: &Client, submission: &Submission) -> Result<(Outcome, Rev
         None if source.needs_same_version() => Condition::Version(agent.version),
         None => Condition::Any,
     };
+    let wanted = submission.wanted_with(record);
     let changed = client
-        .change_agent(source.name(), AgentAction::UpdateJson(wanted), condition)
+        .change_agent(source.name(), AgentAction::UpdateJson(&wanted), condition)
         .await?;
-    Ok((Outcome::Updated, changed.revision))
+    // A new record alone makes no generation.
+    let outcome = if is_unchanged {
+        Outcome::Unchanged
+    } else {
+        Outcome::Updated
+    };
+    Ok((outcome, changed.revision))
 }
 
 /// What [`Approved::submit`] did.
@@ -342,28 +382,5 @@ impl Submitted {
     /// What `--wait` waits for.
     pub(crate) fn goal(&self) -> Goal {
         Goal::of(AgentAction::UpdateJson(&self.sent), self.revision)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_project_is_reviewed_despite_fields_of_a_newer_manager() {
-        let spec: AgentSpec = serde_json::from_value(json!({"name": "web", "command": "true"})).unwrap();
-        let mut wanted = json!(spec);
-        wanted["later"] = json!(1);
-        let submission = Submission {
-            source: Source::Project {
-                spec: spec.clone(),
-                sets_replicas: false,
-            },
-            if_version: None,
-            current: None,
-            wanted,
-            spec: spec.clone(),
-        };
-        assert_eq!(submission.known_spec(), Some(spec));
     }
 }

@@ -5,11 +5,7 @@ use crate::{
     project::{directory::git::DIRTY, drafts::SOURCE_LABEL},
 };
 
-pub(super) fn successor(mut spec: AgentSpec, sets_replicas: bool, current: &AgentSpec) -> AgentSpec {
-    // The maximum of an autoscaled agent is not a number of replicas to keep.
-    if !sets_replicas && spec.autoscale.is_some() == current.autoscale.is_some() {
-        spec.replicas = current.replicas.max(spec.autoscale.map_or(0, |scale| scale.min));
-    }
+pub(super) fn successor(mut spec: AgentSpec, current: &AgentSpec) -> AgentSpec {
     // Commits and checkouts that do not touch the code would otherwise push working generations out of the history.
     if let (Some(new), Some(old)) = (&mut spec.bundles, &current.bundles)
         && new.ids().eq(old.ids())

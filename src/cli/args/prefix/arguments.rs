@@ -67,7 +67,10 @@ impl Prefix {
     fn add_to_command(&self, command: &mut CliCommand) -> Result<Extent, CliError> {
         match command {
             // `--save` writes the flags as they were given, so the prefix is added when the specs are assembled.
-            CliCommand::Deploy(args) => args.spec.prefix = self.clone(),
+            CliCommand::Deploy(args) => {
+                args.spec.prefix = self.clone();
+                args.unset.prefix = self.clone();
+            }
             CliCommand::Apply(args) => args.files.compose.prefix = self.clone(),
             CliCommand::Diff(files) => files.compose.prefix = self.clone(),
             CliCommand::Agent(verb) => self.add_to_agent(verb)?,

@@ -1,4 +1,4 @@
-//! Shows how a deployment changes an existing agent, and asks before it removes a setting or replaces another project.
+//! Shows how a deployment changes an existing agent, and asks before it replaces another project.
 //!
 //! Only a terminal is asked. A script gets the same text as a warning, and continues.
 
@@ -23,8 +23,6 @@ const MAX_SHOWN: usize = 200;
 pub(super) struct Changes {
     /// One line for each changed field.
     pub lines: Vec<String>,
-    /// The settings that the agent loses.
-    pub removed: Vec<String>,
     /// The source of the agent, if that is another project.
     pub other_source: Option<String>,
 }
@@ -37,6 +35,7 @@ fn comparable(spec: &AgentSpec) -> Value {
     whole["command"] = json!(shlex::try_join(words).unwrap_or_default());
     (whole["args"], whole["bundles"]) = (Value::Null, Value::Null);
     (whole["image_digest"], whole["image_upload"]) = (Value::Null, Value::Null);
+    whole["last_deploy"] = Value::Null;
     whole["keep_files"] = json!(spec.kept_files());
     whole["labels"][SOURCE_LABEL] = Value::Null;
     whole["labels"][DEPLOYMENT_LABEL] = Value::Null;
@@ -68,11 +67,6 @@ impl Changes {
         let bare = serde_json::from_value::<AgentSpec>(bare);
         let defaults = bare.map_or(Value::Null, |bare| comparable(&bare));
         changes.compare("", &comparable(old), &comparable(new), &defaults);
-        // An application that becomes exposed gets its port from the runner.
-        if old.expose.is_none() && new.expose.is_some() {
-            let is_port = |field: &str| matches!(field, "ports" | "health" | "env.PORT");
-            changes.removed.retain(|field| !is_port(field));
-        }
         let code = |spec: &AgentSpec| {
             (
                 spec.bundles.as_ref().map(|bundles| bundles.code),
@@ -108,14 +102,6 @@ impl Changes {
             _ if field.starts_with("env.") => format!("~ {field}"),
             _ => format!("~ {field}: {} -> {}", shown(old), shown(new)),
         });
-        let identity = |entry: &Value| entry.get("name").unwrap_or(entry).clone();
-        let kept: Vec<_> = new.as_array().into_iter().flatten().map(identity).collect();
-        let mut entries = old.as_array().into_iter().flatten();
-        let loses_entry = field != "ports" && entries.any(|entry| !kept.contains(&identity(entry)));
-        let is_lost = is_unset(new) || loses_entry;
-        if is_lost && !matches!(field, "replicas" | "command") {
-            self.removed.push(field.to_owned());
-        }
     }
 
     /// Prints the changes, and a warning for each that may be a mistake. Returns whether there was a warning.
@@ -131,13 +117,7 @@ impl Changes {
                 "warning: this replaces agent {name} of another project, {}; pass --name to keep both",
                 escaped(source)
             );
-        } else if !self.removed.is_empty() {
-            eprintln!(
-                "warning: this removes {} from agent {name}; to keep a setting, repeat its flag with --save, or put it in \
-                 quorate.toml",
-                escaped(&self.removed.join(", "))
-            );
         }
-        self.other_source.is_some() || !self.removed.is_empty()
+        self.other_source.is_some()
     }
 }

@@ -1,4 +1,4 @@
-//! Saves the flags of a deployment in `quorate.toml`, so that the next deployment keeps them.
+//! Saves the flags of a deployment in `quorate.toml`, for `--save`.
 //!
 //! The file is edited line by line, which keeps its comments. The result is parsed again, and is written only if it has exactly
 //! the intended settings.
@@ -9,7 +9,6 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     CliError,
-    args::confirm::{agreed, can_ask},
     deploy::DeployArgs,
     model::text::escaped,
     project::{
@@ -50,22 +49,15 @@ fn credentials(settings: &Value) -> Vec<String> {
     found.map(|(name, _)| name.clone()).collect()
 }
 
-/// Recommends a secret for each credential in a patch. Only an explicit `--save` writes them, because scripts rely on that.
-fn offer_secrets(patch: &mut Value, is_explicit: bool) {
+/// Recommends a secret for each credential in a patch.
+fn recommend_secrets(patch: &Value) {
     for name in credentials(patch) {
         let secret = name.trim_matches('_').to_ascii_lowercase().replace('_', "-");
-        let fate = match is_explicit {
-            true => format!("and --save writes it to {PROJECT_FILE} as plain text; delete it there"),
-            false => "so it is not saved; to keep it".to_owned(),
-        };
         let warning = format!(
-            "{name} looks like a credential, {fate}, store it with `quorate secret put {secret}`, and deploy with \
-             `--secret {secret}={name} --save`"
+            "{name} looks like a credential, and --save writes it to {PROJECT_FILE} as plain text; delete it there, store it with \
+             `quorate secret put {secret}`, and deploy with `--secret {secret}={name} --save`"
         );
         eprintln!("warning: {}", escaped(&warning));
-        if !is_explicit && let Some(variables) = patch["env"].as_object_mut() {
-            variables.remove(&name);
-        }
     }
 }
 
@@ -156,10 +148,9 @@ pub(in crate::deploy) fn check(args: &DeployArgs, project: &Project) -> Result<(
     Ok(())
 }
 
-/// Saves the flags with `--save`, and otherwise offers that on a terminal.
-pub(in crate::deploy) fn offer(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
-    let asks = can_ask() && !args.confirm.yes && !args.watch && !args.dry_run;
-    if !can_save(project) || !(args.save || asks) {
+/// Saves the flags, if `--save` asks for that.
+pub(in crate::deploy) fn write(args: &DeployArgs, project: &Project) -> Result<(), CliError> {
+    if !args.save {
         return Ok(());
     }
     let path = project.location.root.join(PROJECT_FILE);
@@ -167,24 +158,15 @@ pub(in crate::deploy) fn offer(args: &DeployArgs, project: &Project) -> Result<(
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| unsaved(&path, &error.to_string()))?,
     };
-    let mut patches = args.lasting_flags(project.spec.contains_key("health"))?;
-    for patch in &mut patches {
-        offer_secrets(patch, args.save);
-    }
-    patches.retain(|patch| *patch != json!({"env": {}}));
+    let patches = args.lasting_flags(project.spec.contains_key("health"))?;
+    patches.iter().for_each(recommend_secrets);
     let Some(Edit { lines, text }) = edit(&text, &patches).filter(|edit| !edit.lines.is_empty()) else {
         return Ok(());
     };
-    eprintln!("the next deployment keeps these settings only if they are in {PROJECT_FILE}:");
+    let text = text.ok_or_else(|| unsaved(&path, "it sets one of the flags' fields in another form"))?;
+    fs::write(&path, text).map_err(|error| unsaved(&path, &error.to_string()))?;
+    eprintln!("saved in {}:", escaped(&path.to_string_lossy()));
     lines.iter().for_each(|line| eprintln!("  {}", escaped(line)));
-    match text {
-        Some(text) if args.save || agreed("Save them?") => {
-            fs::write(&path, text).map_err(|error| unsaved(&path, &error.to_string()))?;
-            eprintln!("saved them in {}", escaped(&path.to_string_lossy()));
-        }
-        None if args.save => return Err(unsaved(&path, "it sets one of them in another form")),
-        _ => {}
-    }
     Ok(())
 }
 

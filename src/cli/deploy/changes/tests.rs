@@ -1,4 +1,4 @@
-//! What counts as a removed setting, and how flags are written into a project file.
+//! How changes are shown, and how flags are written into a project file.
 
 use super::*;
 use crate::project::spec::merge;
@@ -10,50 +10,6 @@ fn between(old: &Value, new: &Value) -> Changes {
         serde_json::from_value::<AgentSpec>(whole).unwrap()
     };
     Changes::between(&spec(old), &spec(new))
-}
-
-#[test]
-fn only_a_lost_setting_counts_as_removed() {
-    for (old, new, removed) in [
-        (json!({"expose": {}, "image": "a"}), json!({}), "expose image"),
-        (
-            json!({"expose": {"auth": "none"}}),
-            json!({"expose": {}}),
-            "expose.auth",
-        ),
-        (
-            json!({"secrets": [{"name": "a"}, {"name": "b"}]}),
-            json!({"secrets": [{"name": "b"}]}),
-            "secrets",
-        ),
-        (
-            json!({"secrets": [{"name": "a"}]}),
-            json!({"secrets": [{"name": "a", "env": "A"}]}),
-            "",
-        ),
-        (
-            json!({"checkpoint": {"directory": true}}),
-            json!({"checkpoint": {}}),
-            "checkpoint.directory",
-        ),
-        (
-            json!({"on_disconnect": "at_least_once"}),
-            json!({}),
-            "on_disconnect",
-        ),
-        (
-            json!({"args": ["-v"], "replicas": 2, "ports": [80]}),
-            json!({"ports": [81]}),
-            "",
-        ),
-        (
-            json!({"ports": [80], "env": {"PORT": "80"}}),
-            json!({"expose": {}}),
-            "",
-        ),
-    ] {
-        assert_eq!(between(&old, &new).removed.join(" "), removed, "{old}");
-    }
 }
 
 #[test]

@@ -88,6 +88,8 @@ pub(crate) struct Project {
     pub spec: Map<String, Value>,
     /// The script of `package.json` that this deployment has run.
     pub built_script: Option<&'static str>,
+    /// The specs of the project's agents that exist already.
+    pub existing: Vec<std::sync::Arc<crate::model::AgentSpec>>,
 }
 
 impl Location {
@@ -172,6 +174,7 @@ impl Project {
             settings: Settings::default(),
             spec: Map::new(),
             built_script: None,
+            existing: Vec::new(),
         }
     }
 
@@ -210,6 +213,7 @@ impl Project {
             settings,
             spec,
             built_script: None,
+            existing: Vec::new(),
         })
     }
 

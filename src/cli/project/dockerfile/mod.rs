@@ -1,6 +1,7 @@
 //! Decides whether a project is deployed from its Dockerfile, builds the image, and turns its layers into bundles.
 //!
-//! A project that can also run from a code bundle does so, unless the user asks for the Dockerfile or the agent already runs it.
+//! An existing agent keeps its kind of deployment until a flag asks for the other. A new project that can also run from a code
+//! bundle does so, unless the user asks for the Dockerfile.
 
 pub(crate) mod build;
 pub(crate) mod config;
@@ -8,7 +9,7 @@ pub(crate) mod layers;
 mod platform;
 mod service;
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 pub(crate) use self::{build::Scratch, service::BuiltImage};
 use super::{
@@ -24,6 +25,7 @@ use super::{
     },
     infer::Sources,
     options::Options,
+    spec::overrides::dockerfile_option,
 };
 use crate::{model::UPLOAD_REGISTRY, terminal::error::CliError};
 
@@ -33,8 +35,22 @@ pub(crate) struct Plan {
     pub root: PathBuf,
     pub drafts: Vec<Draft>,
     pub release: Option<String>,
-    /// Whether the user has not asked for it, and the project could also run from a code bundle.
+    /// Whether the user has not asked for it, and the project runs from a code bundle instead.
     pub is_optional: bool,
+}
+
+/// The file that a flag has asked for, now or in an earlier deployment. `Some(None)` is a request not to use a Dockerfile.
+fn flagged<'a>(options: Options<'a>, project: &'a Project) -> Option<Option<&'a Path>> {
+    if options.dockerfile.is_some() || options.no_dockerfile || options.has_image {
+        return Some(options.dockerfile);
+    }
+    let mut existing = project.existing.iter();
+    let file = Path::new(existing.find_map(|spec| dockerfile_option(spec, options.unset))?);
+    // The path comes from the cluster, which must not choose a file outside the project.
+    let is_inside = file
+        .components()
+        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    is_inside.then(|| Some(file).filter(|file| !file.as_os_str().is_empty()))
 }
 
 /// The recipe that the user has asked for. `Some(None)` is a request not to use a Dockerfile.
@@ -48,9 +64,8 @@ fn requested(options: Options<'_>, project: &Project) -> Option<Option<Recipe>> 
         Setting::File(file) => Some(of_file(&file, Recipe::default())),
         Setting::Table(recipe) => Some(recipe),
     });
-    match options.dockerfile {
-        Some(file) => Some(Some(of_file(file, setting.flatten().unwrap_or_default()))),
-        None if options.no_dockerfile || options.has_image => Some(None),
+    match flagged(options, project) {
+        Some(file) => Some(file.map(|file| of_file(file, setting.flatten().unwrap_or_default()))),
         None => setting,
     }
 }
@@ -88,8 +103,44 @@ fn runs_from_bundle(project: &Project, drafts: &[Draft]) -> bool {
 }
 
 impl Plan {
-    /// Decides from the files and the options alone. It is `None` if no Dockerfile may be used.
+    /// It is `None` if no Dockerfile may be used.
     pub fn of(options: Options<'_>, project: &Project) -> Result<Option<Self>, CliError> {
+        let plan = Self::of_files(options, project)?;
+        let built = project.existing.iter().find(|spec| spec.image_upload.is_some());
+        let bundled = project.existing.iter().find(|spec| spec.bundles.is_some());
+        if flagged(options, project).is_some() {
+            return Ok(plan);
+        }
+        // The other kind has other paths, so the agent would start without its files.
+        match (plan, built, bundled) {
+            (Some(plan), Some(_), _) => Ok(Some(Self {
+                is_optional: false,
+                ..plan
+            })),
+            (None, Some(spec), _) => Err(CliError::usage(
+                format!(
+                    "agent {} was built from a Dockerfile, but the project no longer uses one",
+                    spec.name
+                ),
+                "pass --dockerfile=FILE to build one, or --no-dockerfile to switch to the project's files",
+            )),
+            (Some(_), None, Some(spec)) if requested(options, project).is_some() => Err(CliError::usage(
+                format!(
+                    "agent {} runs from the project's files, but the project now sets `dockerfile`",
+                    spec.name
+                ),
+                "pass --dockerfile to switch to the Dockerfile, or --no-dockerfile to stay",
+            )),
+            (Some(plan), None, Some(_)) => Ok(Some(Self {
+                is_optional: true,
+                ..plan
+            })),
+            (plan, ..) => Ok(plan),
+        }
+    }
+
+    /// Decides as for a new agent.
+    fn of_files(options: Options<'_>, project: &Project) -> Result<Option<Self>, CliError> {
         let root = project.location.root.clone();
         let has_default = project.location.script.is_none() && root.join(DOCKERFILE).is_file();
         let (recipe, is_requested) = match requested(options, project) {
@@ -125,7 +176,7 @@ impl Plan {
         }
     }
 
-    /// Whether the Dockerfile is used, whatever the cluster runs.
+    /// Whether the Dockerfile is used.
     pub fn is_certain(options: Options<'_>, project: &Project) -> Result<bool, CliError> {
         Ok(Self::of(options, project)?.is_some_and(|plan| !plan.is_optional))
     }

@@ -13,7 +13,7 @@ use self::release::own_command;
 use super::{
     infer::commands::{Command, Commands},
     python::Dependencies,
-    spec::Fields,
+    spec::{Fields, overrides::Inputs},
 };
 use crate::{
     model::{AgentSpec, Injection, Name},
@@ -37,8 +37,8 @@ const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub spec: AgentSpec,
-    /// Otherwise an existing agent keeps its number of replicas.
-    pub sets_replicas: bool,
+    /// What the spec was assembled from.
+    pub inputs: Inputs,
     /// The fields that were inferred, and their values.
     pub inferred: Vec<(&'static str, String)>,
     /// What the project runs, unless the user has set the command.
@@ -77,7 +77,7 @@ impl Draft {
         let own = json!({"name": name, "command": program, "args": args});
         let mut draft = Self {
             spec: Fields::of(own, format!("the process type `{kind}`"))?.spec(fields)?,
-            sets_replicas: false,
+            inputs: Inputs::default(),
             inferred: vec![("process", format!("{name}: {}", command_line(&command.words)))],
             commands: None,
             generated: Vec::new(),
@@ -88,6 +88,8 @@ impl Draft {
             draft.spec.sync = None;
         }
         draft.require(command.interpreter)?;
+        // What it takes from the main process counts as its file, so that its own updates stay.
+        draft.inputs = Inputs::of_spec(&draft.spec, &self.inputs.unset);
         Ok(draft)
     }
 

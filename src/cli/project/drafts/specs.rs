@@ -1,4 +1,5 @@
-//! Assembles the specs of a project's agents. Flags override the project file, which overrides what is inferred.
+//! Assembles the specs of a project's agents. Flags override earlier flags and updates, then the project file, then
+//! what is inferred.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use super::{Draft, SOURCE_LABEL, command_line};
 use crate::{
     model::ExposeProtocol,
     project::{
-        directory::Project,
+        directory::{Project, files::Listing},
         infer::{
             Program, Sources,
             commands::{self, Command, Commands, Listens, Wishes},
@@ -16,7 +17,11 @@ use crate::{
         },
         options::{Options, SpecFlags},
         python::PythonProject,
-        spec::Fields,
+        spec::{
+            Fields,
+            overrides::Inputs,
+            unset::{COMMAND_OPTION, DOCKERFILE_OPTION, PORT_OPTION},
+        },
     },
     terminal::error::CliError,
 };
@@ -39,6 +44,51 @@ pub(crate) struct Overrides<'a> {
 fn given<'a>(patches: &'a [Value], field: &str) -> Option<&'a Value> {
     let last = patches.iter().rev().find_map(|patch| patch.get(field));
     last.filter(|value| !value.is_null())
+}
+
+/// The names that the project's agents may have. An error is left for [`drafts`] to report.
+pub(crate) fn names(project: &Project, options: Options<'_>) -> BTreeSet<String> {
+    if let Some(name) = options.name {
+        return BTreeSet::from([options.prefix.name(name)]);
+    }
+    let shared = project.spec.get("name");
+    let entries = project
+        .settings
+        .agents
+        .clone()
+        .unwrap_or_else(|| vec![Map::new()]);
+    let mut names = BTreeSet::new();
+    for entry in entries {
+        if let Some(name) = options.flags.name_over(entry.get("name").or(shared)) {
+            names.insert(name);
+            continue;
+        }
+        // A Dockerfile's project is named after its directory, and a bundle after the output of the build.
+        for dir in project.code_dir().iter().chain([&project.location.root]) {
+            let sources = Sources {
+                location: &project.location,
+                dir,
+                listing: &Listing::default(),
+            };
+            names.extend(sources.name().ok().map(|name| options.prefix.name(&name)));
+        }
+    }
+    names
+}
+
+/// The options that an agent remembers.
+fn remembered(options: Options<'_>) -> impl Iterator<Item = (String, String)> {
+    let file = options.dockerfile.map(|file| file.to_string_lossy().into_owned());
+    let all = [
+        (
+            DOCKERFILE_OPTION,
+            file.or(options.no_dockerfile.then(String::new)),
+        ),
+        (PORT_OPTION, options.port.map(|_| String::new())),
+        (COMMAND_OPTION, options.has_command.then(String::new)),
+    ];
+    all.into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
 /// The agents of a project, in the order of its file. They have no bundles yet.
@@ -69,8 +119,21 @@ pub(crate) fn drafts(
         fields
             .patches
             .extend(overrides.options.port.map(|port| json!({"ports": [port]})));
+        fields.options.extend(remembered(overrides.options));
+        let inferred_name = || {
+            sources
+                .name()
+                .ok()
+                .map(|name| overrides.options.prefix.name(&name))
+        };
+        let name = fields.name().map(str::to_owned).or_else(inferred_name);
+        let mut existing = project.existing.iter().map(|spec| &**spec);
+        let current = existing.find(|spec| Some(spec.name.as_str()) == name.as_deref());
+        let inputs = fields.merge_overrides(current, overrides.options.unset);
         let assembly = Assembly {
             fields,
+            checks_port: inputs.has_option(PORT_OPTION, current),
+            inputs,
             sources,
             python,
             overrides,
@@ -104,14 +167,14 @@ fn inherit(
     if sets_command || sets_args {
         shared.remove("args");
     }
-    let shared = flags.read_over(shared.into(), source.to_owned())?;
+    let mut shared = flags.read_over(shared.into(), source.to_owned())?;
     // If the entry has `args`, the shared ones are now only the words after the program in `command`.
     if let Some(words) = shared.patches[0]["args"].as_array()
         && let Some(args) = own.get_mut("args").and_then(Value::as_array_mut)
     {
         args.splice(..0, words.iter().cloned());
     }
-    entry.patches.splice(..0, shared.patches);
+    entry.inherit(shared.patches.remove(0));
     Ok(())
 }
 
@@ -144,6 +207,9 @@ fn select(
 /// All that one agent's spec is made of.
 struct Assembly<'a> {
     fields: Fields,
+    inputs: Inputs,
+    /// Whether `--port` was given, now or earlier.
+    checks_port: bool,
     sources: &'a Sources<'a>,
     python: Option<&'a PythonProject>,
     overrides: &'a Overrides<'a>,
@@ -255,8 +321,11 @@ impl Assembly<'_> {
         }
         if let Some(port) = port {
             (defaults["ports"], defaults["env"]["PORT"]) = (json!([port]), port.to_string().into());
-            let checks_port = self.overrides.options.port.is_some() || main.listens != Listens::No;
-            if checks_port && self.given_at("/health").is_none() {
+            let checks_port = self.checks_port || main.listens != Listens::No;
+            // A check without a kind only tunes the inferred one.
+            let is_given = self.given_at("/health").is_some_and(Value::is_null)
+                || self.given_at("/health/kind").is_some();
+            if checks_port && !is_given {
                 inferred.push(("health check", format!("TCP port {port}")));
                 defaults["health"] = json!({"kind": "tcp", "port": port});
             }
@@ -268,7 +337,7 @@ impl Assembly<'_> {
         defaults["update"] = json!({"settle_seconds": settle});
         let mut draft = Draft {
             spec: self.fields.spec(defaults)?,
-            sets_replicas: self.given("replicas").is_some(),
+            inputs: self.inputs.clone(),
             inferred,
             commands,
             generated: Vec::new(),

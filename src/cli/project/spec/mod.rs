@@ -3,11 +3,21 @@
 pub(crate) mod documents;
 pub(crate) mod env_file;
 pub(crate) mod forms;
+pub(crate) mod overrides;
+pub(crate) mod settings;
+pub(crate) mod unset;
 pub(crate) mod variables;
+
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use self::variables::Variables;
+use self::{
+    overrides::{Inputs, with_overrides},
+    settings::Settings,
+    unset::Unset,
+    variables::Variables,
+};
 use crate::{
     model::{AgentSpec, Name, text::escaped, unknown_field, unknown_variant},
     prefix::Prefix,
@@ -17,6 +27,12 @@ use crate::{
 /// Fields of a spec, as merge patches (RFC 7386) in their order.
 pub(crate) struct Fields {
     pub patches: Vec<Value>,
+    /// How many of them come from a file. The others come from flags.
+    documents: usize,
+    /// The flags that the agent remembers besides those in `patches`.
+    pub options: BTreeMap<String, String>,
+    /// The settings that an update removes.
+    pub unset: Unset,
     /// Where they come from, for errors.
     source: String,
     /// Shown if the fields are used as a whole spec. In an update, a null removes a variable on purpose.
@@ -46,6 +62,7 @@ impl Fields {
     pub fn translated(service: Value, extension: Value, source: String) -> Result<Self, CliError> {
         let mut fields = Self::of(service, source)?;
         fields.patches.push(extension);
+        fields.documents += 1;
         Ok(fields)
     }
 
@@ -53,6 +70,9 @@ impl Fields {
         Self {
             warnings: forms::warnings(&document),
             patches: vec![document],
+            documents: 1,
+            options: BTreeMap::new(),
+            unset: Unset::default(),
             source,
             prefix: Prefix::default(),
         }
@@ -63,6 +83,44 @@ impl Fields {
         prefix.add_to_patches(&mut self.patches);
         self.prefix = prefix.clone();
         self
+    }
+
+    /// Puts a document under the others.
+    pub(crate) fn inherit(&mut self, document: Value) {
+        self.patches.insert(0, document);
+        self.documents += 1;
+    }
+
+    /// The name that these fields give the agent.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.patches
+            .iter()
+            .rev()
+            .find_map(|patch| patch.get("name"))?
+            .as_str()
+    }
+
+    /// Lays the overrides of the agent's `current` spec between the file and the flags. Returns what the command was given.
+    pub(crate) fn merge_overrides(&mut self, current: Option<&AgentSpec>, unset: &Unset) -> Inputs {
+        let (documents, flags) = self.patches.split_at(self.documents);
+        let mut inputs = Inputs {
+            file: settings::patched(&json!({}), documents),
+            flags: flags.to_vec(),
+            options: self.options.clone(),
+            unset: unset.clone(),
+            merged: Settings::new(),
+        };
+        inputs.merged = inputs.earlier(current);
+        let place = self.documents..self.documents;
+        self.patches.splice(place, settings::patches(&inputs.merged));
+        self.source = with_overrides(&self.source, &inputs.merged);
+        inputs
+    }
+
+    /// Fails if an update cannot remove one of its settings from the `current` spec.
+    pub(crate) fn check_unset(&self, current: &AgentSpec) -> Result<(), CliError> {
+        let given = settings::flatten(&settings::patched(&json!({}), &self.patches));
+        self.unset.check(current, &given, &Settings::new())
     }
 
     /// The spec of these fields alone. It gets the name if they have none.
@@ -82,7 +140,7 @@ impl Fields {
 
     /// A spec with these fields changed. `sent` is the same spec as the manager sent it.
     pub fn over(&self, spec: &AgentSpec, sent: &Value) -> Result<Value, CliError> {
-        let known = json!(spec);
+        let known = without_record(json!(spec));
         if known == *sent {
             return Ok(json!(self.spec(known)?));
         }
@@ -92,8 +150,12 @@ impl Fields {
     }
 
     fn patched(&self, mut whole: Value) -> Value {
-        self.patches.iter().for_each(|patch| merge(&mut whole, patch));
-        whole
+        let removals = self.unset.removals(&whole);
+        for patch in removals.iter().chain(&self.patches) {
+            merge(&mut whole, patch);
+        }
+        // A file may be a copy of an agent's spec, with a record that is out of date.
+        without_record(whole)
     }
 
     fn unchecked(&self, whole: Value) -> Result<AgentSpec, CliError> {
@@ -116,7 +178,19 @@ pub(crate) fn is_collection(document: &Value) -> bool {
     document.get("name").is_none() && (document.get("agents").is_some() || has_value)
 }
 
+/// A spec without the record of its last deployment.
+pub(crate) fn without_record(mut spec: Value) -> Value {
+    if let Some(fields) = spec.as_object_mut() {
+        fields.remove("last_deploy");
+    }
+    spec
+}
+
+/// Applies a merge patch, which may also add an entry to a list or remove one.
 pub(crate) fn merge(whole: &mut Value, patch: &Value) {
+    if settings::edit_list(whole, patch) {
+        return;
+    }
     let Value::Object(patch) = patch else {
         return patch.clone_into(whole);
     };

@@ -35,6 +35,10 @@ const HARMLESS: &[(&str, &str)] = &[
         "it decides when the agent's own replicas run and its own messages are retried",
     ),
     (
+        "last_deploy.file last_deploy.deployed last_deploy.overrides last_deploy.options",
+        "the managers only store it",
+    ),
+    (
         "labels",
         "selectors use them to find agents, and they grant nothing",
     ),

@@ -83,7 +83,7 @@ function update(base) {
   return (request, name) => ({
     label: "Apply",
     title: `Update ${name}`,
-    command: () => ["agent", "deploy", "-f", `${name}.json`, "--if-version", base.version],
+    command: () => ["agent", "deploy", "-f", `${name}.json`, "--reset", "--if-version", base.version],
     run: () => replaceSpec(request, base),
     done() {
       kept = null;

@@ -24,7 +24,7 @@ import { rollBack } from "./actions.js";
 function changedFields({ generation, spec }, previous) {
   if (!previous) return generation === 1 ? "First deployment" : "Oldest stored generation";
   const differs = (/** @type {string} */ key) => JSON.stringify(spec[key]) !== JSON.stringify(previous.spec[key]);
-  const fields = Object.keys({ ...previous.spec, ...spec }).filter(differs);
+  const fields = Object.keys({ ...previous.spec, ...spec }).filter((key) => key !== "last_deploy" && differs(key));
   if (fields.length) return h("code", fields.join(", "));
   return can("operator") ? "Same spec" : "No visible change";
 }

@@ -148,6 +148,7 @@ impl SpecCheck<'_> {
             drain_seconds: _,
             retry: _,
             labels: _,
+            last_deploy: _,
             // These choose among the containers that the namespace may use.
             constraints: _,
             strategy: _,
