@@ -84,11 +84,11 @@ pub struct Fields {
     /// Secret that contains `USER:PASSWORD` for the image's registry
     #[arg(long, value_name = "SECRET")]
     registry_secret: Option<Name>,
-    /// Volume or absolute host path to mount, as `[SOURCE:]TARGET[:ro]` (repeatable; replaces the list)
+    /// Volume or absolute host path to mount, as `[SOURCE:]TARGET[:ro]` (repeatable)
     #[arg(long, value_name = "VOLUME", value_parser = volume)]
     volume: Vec<Volume>,
-    /// Mount no volumes
-    #[arg(long, conflicts_with = "volume")]
+    /// Mount no volumes other than those of --volume
+    #[arg(long)]
     no_volumes: bool,
     /// Command that keeps each container running, such as `-- sleep infinity` [default: the image's command]
     #[arg(last = true)]
@@ -123,9 +123,9 @@ impl Fields {
         spec.resources.cpu_millis = self.cpu.unwrap_or(spec.resources.cpu_millis);
         spec.resources.memory_bytes = self.memory.unwrap_or(spec.resources.memory_bytes);
         spec.env.extend(self.env);
-        if self.no_volumes || !self.volume.is_empty() {
-            spec.volumes = self.volume;
-        }
+        let is_replaced = |old: &Volume| self.volume.iter().any(|new| new.target == old.target);
+        spec.volumes.retain(|old| !self.no_volumes && !is_replaced(old));
+        spec.volumes.extend(self.volume);
         Ok(PoolSpec {
             engines: given(self.engine).unwrap_or(spec.engines),
             image: self.image.unwrap_or(spec.image),

@@ -100,11 +100,11 @@ pub struct InboxFields {
     /// Inbox name
     pub(crate) name: Name,
     /// Subscribe to message topics, such as `shop.>`; `*` matches one dot-separated segment, and a trailing `>` matches the
-    /// rest (repeatable; replaces the current list)
+    /// rest (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) subscribe: Vec<TopicPattern>,
-    /// Remove all topic subscriptions of the inbox
-    #[arg(long, conflicts_with = "subscribe")]
+    /// Remove all topic subscriptions of the inbox, except those of --subscribe
+    #[arg(long)]
     unsubscribe: bool,
     /// Time that a reader has to acknowledge a message before it is redelivered [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
@@ -122,12 +122,19 @@ pub struct InboxFields {
 
 impl InboxFields {
     /// An inbox with the fields that are given in place of its own.
-    fn over(self, InboxRequest { subscribe, mailbox }: InboxRequest) -> InboxRequest {
+    fn over(
+        self,
+        InboxRequest {
+            mut subscribe,
+            mailbox,
+        }: InboxRequest,
+    ) -> InboxRequest {
         // The manager says what the bounds are.
         let narrow = |number: u64| number.try_into().unwrap_or(u32::MAX);
-        let stays = self.subscribe.is_empty() && !self.unsubscribe;
+        subscribe.retain(|topic| !self.unsubscribe && !self.subscribe.contains(topic));
+        subscribe.extend(self.subscribe);
         InboxRequest {
-            subscribe: if stays { subscribe } else { self.subscribe },
+            subscribe,
             mailbox: MailboxPolicy {
                 ack_seconds: self.ack.map_or(mailbox.ack_seconds, narrow),
                 max_attempts: self.max_attempts.unwrap_or(mailbox.max_attempts),
