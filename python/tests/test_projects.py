@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -114,6 +115,28 @@ class Bundles(InDirectory):
 
         asyncio.run(deploy())
         self.assertIn("from the bundle", [line["text"] for line in client.logs("note")])
+
+
+class Dangers(unittest.TestCase):
+    def test_a_dangerous_update_needs_allow_and_a_repeat_gets_its_first_answer(self) -> None:
+        run("gateway", "allow", "hook")
+        private = {"name": "hook", "command": "sleep", "args": ["1000"], "expose": {"protocol": "webhook"}}
+        public = {**private, "expose": {"protocol": "webhook", "auth": "none"}}
+        client.deploy(private)
+        self.addCleanup(client.remove, "hook")
+        with self.assertRaises(quorate.DangerousChange) as refused:
+            client.deploy(public)
+        self.assertEqual([one["danger"] for one in refused.exception.problem["dangers"]], ["public"])
+        self.assertRaises(quorate.Invalid, client.deploy, public, allow=["everything"])
+        self.assertEqual(client.deploy(public, allow=["public"])["spec"]["expose"]["auth"], "none")
+
+        # The request was harmless at first, and would be refused by now.
+        headers = {"content-type": "application/json", "idempotency-key": "once"}
+        call = Call("PUT", "/api/v1/agents/hook", {}, json.dumps(public).encode(), headers)
+        first = client._transport.call(call).json()
+        client.deploy(private)
+        self.assertEqual(client._transport.call(call).json(), first)
+        self.assertEqual(client.agent("hook")["spec"]["expose"]["auth"], "token")
 
 
 class Projects(InDirectory):

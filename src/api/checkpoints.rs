@@ -10,8 +10,10 @@ use axum::{
 
 use super::{
     App, Routes,
+    agents::dangers,
     openapi::parameters::{
-        Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, OnlyReplica, Paged, WithDigests,
+        Allowing, Expecting, Fresh, FromOffset, InParts, Keyed, OfReplica, OnlyCreate, OnlyReplica, Paged,
+        WithDigests,
     },
     request::{
         context::{self, Origin, RequestContext},
@@ -19,7 +21,7 @@ use super::{
     },
 };
 use crate::{
-    api_types::{Changed, CheckpointView, ConfigBytes, List, Received},
+    api_types::{Changed, CheckpointView, ConfigBytes, Danger, List, Received},
     blobs::Uploader,
     command::{CheckpointCommand, Command, Outcome, Stored},
     http::{
@@ -215,14 +217,15 @@ pub(super) async fn get(State(app): State<App>, request: Request) -> Result<Resp
 /// offset. A checkpoint may have 64 MiB. For a state directory, send a tar archive with up to 10 GiB of files.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.put",
-    params(("name" = Name, Path, description = "name or id"), OfReplica, InParts, Expecting, OnlyCreate, Keyed),
+    params(("name" = Name, Path, description = "name or id"), OfReplica, InParts, Allowing, Expecting, OnlyCreate, Keyed),
     request_body(content = ConfigBytes, content_type = "application/octet-stream", description = "The checkpoint data, or one \
         part of it"),
     responses(
         (status = 201, body = CheckpointView),
         (status = 202, body = Received, description = "More parts are expected"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
-        (status = 409, description = "`busy`: the replica is placed; `quota_exceeded`: the checkpoint storage quota is exhausted"),
+        (status = 409, description = "`dangerous_change`: the replica would start without its kept files, and `allow` is not \
+            `discard_data`; `busy`: the replica is placed; `quota_exceeded`: the checkpoint storage quota is exhausted"),
         (status = 412, description = "`precondition_failed`: the latest checkpoint is not the expected one"),
         (status = 503, description = "`blob_missing`: the data was corrupted on this manager's disk"),
     ))]
@@ -230,7 +233,7 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     let mut call = app.admit_scoped(request, Action::Write).await?;
     let (name, params): (Name, _) = (
         call.name_in(Agent::AT)?,
-        call.params(&["replica", "sha256", "size", "offset"])?,
+        call.params(&["replica", "sha256", "size", "offset", "allow"])?,
     );
     let (ordinal, condition) = (
         params.parse("replica", "a number")?,
@@ -238,7 +241,8 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
     );
     let part = call.bytes(usize::MAX).await?;
     let (origin, view) = (call.origin(&part)?, app.view(&params).await?);
-    let agent = resource::named::<Agent>(&view, &name)?;
+    let may_discard = dangers::allowed(&params)?.contains(&Danger::DiscardData);
+    let agent = resource::named::<Agent>(&view, &name)?.clone();
     let replica = ReplicaId {
         agent: agent.id,
         ordinal: ordinal.unwrap_or(1),
@@ -291,6 +295,16 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
         }
         if upload.received() == blob.bytes {
             let chunks = upload.finish()?;
+            if !may_discard {
+                Box::pin(dangers::judge_upload(
+                    &app,
+                    &state,
+                    &agent,
+                    replica.ordinal,
+                    chunks.clone(),
+                ))
+                .await?;
+            }
             return commit(
                 &app,
                 origin,
@@ -311,7 +325,18 @@ pub(super) async fn put(State(app): State<App>, request: Request) -> Result<Resp
             upload.write(part).await?;
         }
         if upload.left() == 0 {
-            return commit(&app, origin, replica, put(blobs.store(upload).await?)).await;
+            let stored = blobs.store(upload).await?;
+            if !may_discard {
+                Box::pin(dangers::judge_upload(
+                    &app,
+                    &state,
+                    &agent,
+                    replica.ordinal,
+                    vec![blob],
+                ))
+                .await?;
+            }
+            return commit(&app, origin, replica, put(stored)).await;
         }
         upload.received()
     };

@@ -137,13 +137,19 @@ pub fn list_files(archive: &[u8]) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Whether a file is an uncompressed archive that has the directory `name` at its top.
-pub fn has_directory(mut file: &std::fs::File, name: &str) -> io::Result<bool> {
-    io::Seek::rewind(&mut file)?;
-    let mut archive = tar::Archive::new(file);
-    let mut entries = archive.entries_with_seek()?.map_while(Result::ok);
-    let is_below = |path: &Path| path.strip_prefix(".").unwrap_or(path).starts_with(name);
-    Ok(entries.any(|entry| entry.path().is_ok_and(|path| is_below(&path))))
+/// Returns up to `limit` results of `select` for the paths and sizes in an uncompressed archive. The search ends at the first error,
+/// so data of another format has no entries.
+pub fn search<T>(from: impl io::Read, limit: usize, select: impl Fn(&str, u64) -> Option<T>) -> Vec<T> {
+    let mut archive = tar::Archive::new(from);
+    let entries = archive.entries().into_iter().flatten().map_while(Result::ok);
+    let found = entries.filter_map(|entry| {
+        let path = entry.path().ok()?;
+        select(
+            &path.strip_prefix(".").unwrap_or(&path).to_string_lossy(),
+            entry.size(),
+        )
+    });
+    found.take(limit).collect()
 }
 
 /// Hashes the archive at `path` on a second thread while `work` runs, and returns both results. `work` may append to the file.

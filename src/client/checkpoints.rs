@@ -193,6 +193,7 @@ impl Client {
                 ..Outgoing::write(Method::POST, path(agent))
             };
             let request = request
+                .query("allow", self.allow.as_ref())
                 .query("replica", Some(replica))
                 .query("offset", Some(offset));
             let request = request

@@ -3,6 +3,8 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::types::DangerReport;
+
 /// An error answer of the API.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Problem {
@@ -38,6 +40,15 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// The reasons for a `dangerous_change`. Any other error has none.
+    pub fn dangers(&self) -> Vec<DangerReport> {
+        let Self::Refused(problem) = self else {
+            return Vec::new();
+        };
+        let reports = problem.more.get("dangers").map(Vec::<DangerReport>::deserialize);
+        reports.and_then(Result::ok).unwrap_or_default()
+    }
+
     /// The stable code, where the API gave one.
     pub fn code(&self) -> Option<&str> {
         match self {

@@ -69,6 +69,8 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The namespace that lists are narrowed to.
     namespace: Option<NamespaceName>,
+    /// The `allow` parameter of its changes to agents and checkpoints.
+    allow: Option<String>,
 }
 
 #[derive(Debug)]
@@ -136,8 +138,17 @@ impl Client {
     #[must_use]
     pub fn listing_only(&self, namespace: NamespaceName) -> Self {
         Self {
-            inner: Arc::clone(&self.inner),
             namespace: Some(namespace),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the same client, whose updates, scaling, rollbacks and uploads of checkpoints may have these dangers.
+    #[must_use]
+    pub fn allowing(&self, dangers: &[types::Danger]) -> Self {
+        Self {
+            allow: (!dangers.is_empty()).then(|| types::Danger::join(dangers.iter().copied())),
+            ..self.clone()
         }
     }
 
@@ -175,7 +186,7 @@ impl Client {
                 limits,
                 ..*self.inner
             }),
-            namespace: self.namespace.clone(),
+            ..self.clone()
         }
     }
 

@@ -194,6 +194,7 @@ impl ClientBuilder {
                 trace: self.trace,
             }),
             namespace: None,
+            allow: None,
         })
     }
 }

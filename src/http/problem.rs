@@ -74,6 +74,8 @@ codes! {
     AlreadyExists = CONFLICT, "already_exists", "The object already exists";
     /// The request conflicts with the object's current state.
     Busy = CONFLICT, "busy", "The object's state does not allow this request";
+    /// The change would widen access or lose data, and the request's `allow` does not permit that. `dangers` lists the reasons.
+    DangerousChange = CONFLICT, "dangerous_change", "The change is dangerous, and was not allowed";
     /// The calling process is not yet, or is no longer, the replica's active process.
     Fenced = CONFLICT, "fenced", "The process is not the replica's active process";
     /// The request would exceed a cluster limit.

@@ -286,7 +286,12 @@ impl State {
             replayed: false,
             result: self.decide_for(proposal),
         };
-        self.answers.remember(key, &reply, self.now);
+        // The API judges such a change again, and proposes it with the same key.
+        let is_retried = proposal.command.is_bound_to_generation()
+            && matches!(reply.result, Err(Rejection::Condition { .. }));
+        if !is_retried {
+            self.answers.remember(key, &reply, self.now);
+        }
         reply
     }
 

@@ -399,6 +399,7 @@ impl Model {
         let holds = match condition {
             Precondition::Any => true,
             Precondition::Exists => current.is_some(),
+            Precondition::Generation(_) => false,
             Precondition::Absent => current.is_none(),
             Precondition::Version(versions) => versions.iter().any(|v| Some(*v) == current),
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use quorate_client::{AgentAction, Condition};
+use quorate_client::{AgentAction, Condition, types::Danger};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -125,6 +125,8 @@ async fn scale(ctx: &NemesisContext, replicas: u32) -> Result<()> {
     for agent in SLOW_AGENTS {
         ctx.cluster
             .client
+            // Each replica keeps files of its own on purpose.
+            .allowing(&[Danger::DiscardData, Danger::SeparateFiles])
             .change_agent(agent, AgentAction::Scale(replicas), Condition::Any)
             .await?;
     }

@@ -12,6 +12,7 @@ from ._client import Client, Inbox
 from ._commit import Committed, StoredState, StoredTimer, Timer
 from ._errors import (
     Cancelled,
+    DangerousChange,
     DeployFailed,
     Dropped,
     Fenced,
@@ -52,6 +53,7 @@ __all__ = [
     "Cancelled",
     "Client",
     "Committed",
+    "DangerousChange",
     "DeployFailed",
     "Dropped",
     "Entity",

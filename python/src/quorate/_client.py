@@ -13,7 +13,7 @@ from typing import Any
 
 from ._connect import File, to_managers
 from ._deploy import Progress, deploy_project, download_bundle, upload_bundle
-from ._errors import Forbidden, NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
+from ._errors import DangerousChange, Forbidden, NotFound, OutcomeUnknown, QuorateError, RolloutFailed, Unavailable
 from ._http import JSON, Call, Transport, encode, segment
 from ._hub import ROUND_SECONDS, Mailbox, Sender
 from ._message import Message
@@ -163,28 +163,34 @@ class Client(Sender):
         spec: Mapping[str, Any] | File,
         *,
         wait: float = 0,
+        allow: Sequence[str] = (),
         command: Sequence[str] = (),
         options: Sequence[str] = (),
         program: File | None = None,
     ) -> Object:
         """Creates or updates an agent from a spec, or from the path of a project.
 
-        With a spec, it waits up to `wait` seconds until a service has settled or a job has ended, and returns the agent.
+        With a spec, it waits up to `wait` seconds until a service has settled or a job has ended, and returns the agent. An update
+        that would widen access or lose data raises `DangerousChange`, unless `allow` names its dangers, such as `["public"]`.
 
         With a path, it runs `quorate deploy PATH OPTIONS -- COMMAND` against this client's cluster, and returns
         `{"agents": [...]}` with the command's result for each. It waits up to `wait` seconds for each agent to become healthy,
         or 15 minutes without `wait`. `program` names the `quorate` binary if that is not on the PATH. A failure raises
         `DeployFailed`, with the agent's output.
         """
+        if isinstance(allow, str):
+            raise TypeError('`allow` is a list of words, such as ["public"]')
         if isinstance(spec, (str, PathLike)):
+            if allow:
+                raise ValueError('`allow` applies only to a spec: for a path, pass a flag, as in `options=["--discard-data"]`')
             return deploy_project(self._transport, self._prefix.namespace, spec, wait, command, options, program)
         if command or options or program:
             raise ValueError("`command`, `options` and `program` apply only to the path of a project: set the spec's fields")
         spec = self._unchanged_job(self._prefix.spec(spec))
         name, deadline = spec["name"], time.monotonic() + wait
         # A dry run fills in the defaults. A read after the change might show another client's spec already.
-        wanted = self._put_agent(spec, dry_run=True)["agent"]["spec"] if wait else {}
-        answer = self._put_agent(spec)
+        wanted = self._put_agent(spec, allow, dry_run=True)["agent"]["spec"] if wait else {}
+        answer = self._put_agent(spec, allow)
         agent = self._deployed(name, deadline)
         change = answer.get("revision") or answer["version"]
         deployment = Deployment(change, answer.get("id", agent["id"]), wanted, self._pool_grows)
@@ -224,23 +230,23 @@ class Client(Sender):
         if spec.get("kind") != "job" or not self._prefix.namespace:
             return spec
         without = {**spec, "env": {name: value for name, value in spec["env"].items() if name != INPUT_PREFIX}}
-        with suppress(NotFound):
+        with suppress(NotFound, DangerousChange):
             current = self.api("GET", f"agents/{segment(spec['name'])}")["spec"]
             if current == self._put_agent(without, dry_run=True)["agent"]["spec"]:
                 return without
         return spec
 
-    def _put_agent(self, spec: Mapping[str, Any], **query: object) -> Any:
+    def _put_agent(self, spec: Mapping[str, Any], allow: Sequence[str] = (), **query: object) -> Any:
         path = f"agents/{segment(spec['name'])}"
         with suppress(NotFound):
-            return self.api("PUT", path, dict(spec), **query)
+            return self.api("PUT", path, dict(spec), allow=",".join(allow) or None, **query)
         try:
             return self.api("POST", "agents", dict(spec), **query)
         except QuorateError as error:
             if error.code != "already_exists":
                 raise
         # Another client has created it in between.
-        return self.api("PUT", path, dict(spec), **query)
+        return self.api("PUT", path, dict(spec), allow=",".join(allow) or None, **query)
 
     def _deployed(self, name: str, deadline: float) -> Object:
         """Reads an agent whose spec was accepted. `NotFound` and `Unavailable` would claim that nothing was changed."""

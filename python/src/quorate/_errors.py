@@ -71,6 +71,10 @@ class PreconditionFailed(QuorateError):
     """The object is not at the expected version."""
 
 
+class DangerousChange(QuorateError):
+    """The change would widen access or lose data. `problem["dangers"]` has the reasons, each with its value for `allow`."""
+
+
 class NotHeld(QuorateError):
     """A commit names a message that this process no longer holds. It was settled, or will be delivered again."""
 
@@ -116,6 +120,7 @@ class DeployFailed(OutcomeUnknown):
 
 
 _BY_CODE: dict[str, type[QuorateError]] = {
+    "dangerous_change": DangerousChange,
     "fenced": Fenced,
     "mailbox_full": MailboxFull,
     "no_quorum": Unavailable,

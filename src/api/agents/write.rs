@@ -10,14 +10,14 @@ use axum::{
 use bytes::Bytes;
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::{defaults::with_defaults, images::with_digest, read::explanation};
+use super::{dangers, defaults::with_defaults, images::with_digest, judged::JudgedEdit, read::explanation};
 use crate::{
     App, Routes,
-    api_types::{Changed, Created, DryRun, RollbackRequest, ScaleRequest},
+    api_types::{Changed, Created, Danger, DryRun, RollbackRequest, ScaleRequest},
     command::{AgentCommand, AgentEdit, Command, Precondition},
     http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::QuotaPermit},
     model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
-    openapi::parameters::{Expecting, Keyed, Tried},
+    openapi::parameters::{Allowing, Expecting, Keyed, Tried},
     plan,
     request::{
         context::RequestContext,
@@ -28,6 +28,9 @@ use crate::{
     },
     task::run_blocking,
 };
+
+/// The query parameters of a change that may be dangerous.
+const JUDGED: &[&str] = &["dry_run", "allow"];
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: deploy, update, scale, rollback, restart, start, stop, pause, resume, delete)
@@ -72,23 +75,24 @@ pub(crate) async fn deploy(State(app): State<App>, request: Request) -> Result<R
 /// The header `Prefer: wait=SECONDS` allows up to 60 seconds, instead of 4, for looking up the tag of its `image`.
 #[utoipa::path(put, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.update",
-    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    params(("name" = Name, Path, description = "name or id"), Tried, Allowing, Expecting, Keyed),
     request_body = AgentSpec,
     responses(
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is being deleted, the spec has a different name, a bundle is not \
+        (status = 409, description = "`dangerous_change`: the change has a danger that `allow` does not name; \
+            `busy`: the agent is being deleted, the spec has a different name, a bundle is not \
             uploaded, the image or `expose` is not allowed, or a new `image_digest` cannot be verified; \
             `quota_exceeded`: a cluster-wide limit would be exceeded"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut change = Change::admit(app, request).await?;
+    let mut change = Change::admit_with(app, request, JUDGED).await?;
     let (spec, body) = change.spec().await?;
     let spec = change.with_digest(spec).await?;
-    change.make(&body, edit(AgentEdit::Update(spec))).await
+    change.make_judged(&body, AgentEdit::Update(spec)).await
 }
 
 /// Scale an agent
@@ -96,42 +100,44 @@ pub(crate) async fn update(State(app): State<App>, request: Request) -> Result<R
 /// Sets the number of replicas. Replicas that remain are not restarted.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/scale", tag = "agents",
     operation_id = "agents.scale",
-    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    params(("name" = Name, Path, description = "name or id"), Tried, Allowing, Expecting, Keyed),
     request_body = ScaleRequest,
     responses(
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is being deleted; `quota_exceeded`: a cluster-wide limit would be \
+        (status = 409, description = "`dangerous_change`: the change has a danger that `allow` does not name; \
+            `busy`: the agent is being deleted; `quota_exceeded`: a cluster-wide limit would be \
             exceeded"),
         (status = 422, description = "`invalid_spec`: the spec is not valid"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn scale(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut change = Change::admit(app, request).await?;
+    let mut change = Change::admit_with(app, request, JUDGED).await?;
     let (ScaleRequest { replicas }, body) = change.call.json().await?;
     AgentSpec::check_replicas(replicas)?;
-    change.make(&body, edit(AgentEdit::Scale(replicas))).await
+    change.make_judged(&body, AgentEdit::Scale(replicas)).await
 }
 
 /// Roll back an agent
 ///
-/// An earlier spec becomes the agent's next generation. The number of replicas does not change.
+/// An earlier spec becomes the agent's next generation. The number of replicas does not change, and access does not widen.
 #[utoipa::path(post, path = "/api/v1/agents/{name}/rollback", tag = "agents",
     operation_id = "agents.rollback",
-    params(("name" = Name, Path, description = "name or id"), Tried, Expecting, Keyed),
+    params(("name" = Name, Path, description = "name or id"), Tried, Allowing, Expecting, Keyed),
     request_body = Option<RollbackRequest>,
     responses(
         (status = 200, body = DryRun),
         (status = 202, body = Changed),
         (status = 404, description = "`not_found`: there is no such agent"),
-        (status = 409, description = "`busy`: the agent is being deleted, its history has no such generation, or that \
+        (status = 409, description = "`dangerous_change`: the change has a danger that `allow` does not name; \
+            `busy`: the agent is being deleted, its history has no such generation, or that \
             generation's data is not kept; `not_finalized`: the cluster's upgrade is not finalized; \
             `quota_exceeded`: a cluster-wide limit would be exceeded"),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current object"),
     ))]
 pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let mut change = Change::admit(app, request).await?;
+    let mut change = Change::admit_with(app, request, JUDGED).await?;
     let (
         RollbackRequest {
             generation,
@@ -144,7 +150,7 @@ pub(super) async fn rollback(State(app): State<App>, request: Request) -> Result
     } else {
         AgentEdit::Rollback
     };
-    change.make(&body, edit(rollback(generation))).await
+    change.make_judged(&body, rollback(generation)).await
 }
 
 /// Restart an agent
@@ -296,12 +302,18 @@ struct Change {
     call: RequestContext,
     /// If it is only to be tried.
     trial: Option<Trial>,
+    allowed: Vec<Danger>,
 }
 
 impl Change {
     async fn admit(app: App, request: Request) -> Result<Self, Problem> {
+        Self::admit_with(app, request, &["dry_run"]).await
+    }
+
+    async fn admit_with(app: App, request: Request, known: &[&str]) -> Result<Self, Problem> {
         let call = app.admit_scoped(request, Agent::WRITE).await?;
-        let params = call.params(&["dry_run"])?;
+        let params = call.params(known)?;
+        let allowed = dangers::allowed(&params)?;
         let mut trial = None;
         if params.flag("dry_run")? {
             let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "concurrent dry runs")?;
@@ -311,7 +323,12 @@ impl Change {
                 _place: place,
             });
         }
-        Ok(Self { app, call, trial })
+        Ok(Self {
+            app,
+            call,
+            trial,
+            allowed,
+        })
     }
 
     async fn spec(&mut self) -> Result<(Arc<AgentSpec>, Bytes), Problem> {
@@ -353,6 +370,28 @@ impl Change {
         };
         let id = resource::named::<Agent>(&trial.view, &name)?.id;
         trial.answer(id, command(id)).await
+    }
+
+    /// Like [`Self::make`], for an edit that may be dangerous.
+    async fn make_judged(self, body: &[u8], change: AgentEdit) -> Result<Response, Problem> {
+        let name: Name = self.call.name_in(Agent::AT)?;
+        let condition = Agent::condition(self.call.headers())?;
+        let origin = self.call.origin(body)?;
+        let judged = JudgedEdit {
+            app: &self.app,
+            name: &name,
+            change: &change,
+            condition: &condition,
+            allowed: &self.allowed,
+        };
+        match self.trial {
+            None => Box::pin(judged.write(origin)).await,
+            Some(trial) => {
+                let agent = resource::named::<Agent>(&trial.view, &name)?.clone();
+                let condition = Box::pin(judged.judge(&trial.view.state, &agent)).await?;
+                trial.answer(agent.id, judged.command(agent.id, condition)).await
+            }
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
-        Content, HttpMethod, ObjectBuilder, Ref, RefOr, Response, Schema, Type,
+        ArrayBuilder, Content, HttpMethod, ObjectBuilder, Ref, RefOr, Response, Schema, Type,
         extensions::ExtensionsBuilder,
         path::{Operation, ParameterIn},
         schema::AdditionalProperties,
@@ -52,6 +52,12 @@ impl PartialSchema for Problem {
                 codes.enum_values(Some(Code::ALL.iter().map(|code| code.as_str()))),
             )
             .property("detail", text("What went wrong, and what to do."))
+            .property(
+                "dangers",
+                ArrayBuilder::new()
+                    .items(Ref::from_schema_name("DangerReport"))
+                    .description(Some("For `dangerous_change`: the reasons.")),
+            )
             .additional_properties(Some(AdditionalProperties::FreeForm(true)))
             .required("type")
             .required("title")

@@ -32,7 +32,7 @@ use crate::api_types::LogLine;
             The `Quorate-Revision` header gives the revision that a response reflects."
     ),
     modifiers(&Bearer),
-    components(schemas(error_responses::Problem, LogLine))
+    components(schemas(error_responses::Problem, crate::api_types::DangerReport, LogLine))
 )]
 struct Api;
 

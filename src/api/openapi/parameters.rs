@@ -9,7 +9,7 @@ use utoipa::{
 };
 
 use crate::{
-    api_types::{MailboxState, SearchKind},
+    api_types::{Danger, MailboxState, SearchKind},
     cluster::queries::{
         filters::{MAX_OFFSET, MAX_TEXT},
         tables,
@@ -85,6 +85,8 @@ parameters! {
     LastLine = [header("Last-Event-ID", "the id of the last event received, to resume a stream", text().pattern(Some("^[0-9]{1,19}:[0-9]{1,19}$")).into())];
     /// Of a change of an agent.
     Tried = [query("dry_run", "preview the change without applying it; returns 200", bool::schema())];
+    /// Of a change that may be dangerous.
+    Allowing = [query("allow", "the dangers that this change may have, separated by commas", any_of::<Danger>())];
     /// Of what is about one replica.
     OfReplica = [query("replica", "the replica number; defaults to 1", revision())];
     /// Of a file or directory in a save.

@@ -173,7 +173,12 @@ pub(super) fn shown_to<R: Resource>(caller: &Caller, mut view: R::View) -> R::Vi
     view
 }
 
-fn find_in<'a, R: Named>(state: &'a State, scope: &Scope, name: &Name) -> Option<(R::Id, &'a Arc<R>)> {
+/// The object with this name or id, if it is in the scope.
+pub(crate) fn find_in<'a, R: Named>(
+    state: &'a State,
+    scope: &Scope,
+    name: &Name,
+) -> Option<(R::Id, &'a Arc<R>)> {
     let id = R::find(state, name)?;
     let object = R::of(state, id).filter(|object| object.is_in(state, scope))?;
     Some((id, object))

@@ -11,14 +11,14 @@ use std::{
 use clap::Subcommand;
 
 use crate::{
-    CliError, Context, archive,
+    CliError, Context,
     args::{
-        confirm::{ConfirmArgs, agreed, can_ask},
+        confirm::ConfirmArgs,
         listing::{Labelled, Listing},
     },
     client::{
         Client, ClientError, Page,
-        types::{CheckpointView, List},
+        types::{CheckpointView, Danger, List},
     },
     containers::container::condition,
     model::{Blob, Revision, digest, error_chain, save::MAX_SAVE_ARCHIVE_BYTES},
@@ -64,6 +64,9 @@ pub enum CheckpointCommand {
         /// Upload only if the replica's latest checkpoint has this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<Revision>,
+        /// Upload even if the replica then starts without the files that it has kept beside its code and in its home
+        #[arg(long)]
+        discard_data: bool,
     },
     /// Delete a checkpoint (saved state); to delete a replica's latest one, pause or stop the agent first
     #[command(visible_aliases = ["remove", "delete"])]
@@ -143,9 +146,10 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             file,
             replica,
             if_version,
+            discard_data,
         } => {
             let (file, blob) = open_upload(&file)?;
-            check_kept_files(client, &name, replica, &file).await?;
+            let client = client.allowing(discard_data.then_some(Danger::DiscardData).as_slice());
             let read = |offset, size| {
                 let mut part = vec![0; size];
                 file.read_exact_at(&mut part, offset).map(|()| part.into())
@@ -173,38 +177,6 @@ pub(super) async fn run(context: &Context, verb: CheckpointCommand) -> Result<()
             output.changed(&format!("checkpoint {version} deleted"), &changed)
         }
     }
-}
-
-/// Asks a terminal before an upload without kept files replaces those of a replica. A script is only warned.
-async fn check_kept_files(client: &Client, name: &str, replica: u32, upload: &File) -> Result<(), CliError> {
-    // The upload itself reports why the agent cannot be read.
-    let keeps_files = client
-        .agent(name)
-        .await
-        .is_ok_and(|agent| agent.spec.keeps_home());
-    if !keeps_files || archive::has_directory(upload, ".quorate-files").unwrap_or(false) {
-        return Ok(());
-    }
-    let all = all_pages(Page::default(), async |page: &Page| {
-        client.checkpoints_without_digests(name, page).await
-    })
-    .await?;
-    let Some(latest) = all.items.iter().rfind(|one| one.replica == replica) else {
-        return Ok(());
-    };
-    let what = format!(
-        "the upload has no `.quorate-files`, so {name}/{replica} starts without the files beside its code and in its home"
-    );
-    let remedy = format!(
-        "to keep them, change and upload the archive from `quorate agent checkpoint get {name} {}`",
-        latest.version
-    );
-    if !can_ask() {
-        eprintln!("warning: {what}; {remedy}");
-    } else if !agreed(&format!("{what}. Continue?")) {
-        return Err(CliError::local(what, format!("nothing was changed; {remedy}")));
-    }
-    Ok(())
 }
 
 pub(super) fn temporary_file_failed(error: io::Error) -> CliError {

@@ -7,10 +7,12 @@ use serde_json::json;
 use tokio::{signal::unix::SignalKind, time::sleep};
 
 use super::{
-    data_loss::{DiscardArgs, Invocation},
-    find, logs,
+    find, logs, replace,
     spec::SpecArgs,
-    submit::{Source, Submission, Submitted},
+    submit::{
+        Source, Submission, Submitted,
+        permission::{AllowArgs, Permission},
+    },
     wait::{LOOK, RoomWatch},
 };
 use crate::{
@@ -38,6 +40,8 @@ pub struct Run {
     // It has the id of that option, and so takes its place and gives it its value.
     #[arg(id = "request_timeout", long = "request-timeout", value_name = "TIME", value_parser = timeouts::timeout)]
     _request_timeout: Option<Duration>,
+    #[command(flatten)]
+    allow: AllowArgs,
     #[command(flatten)]
     pub(crate) spec: SpecArgs,
 }
@@ -68,7 +72,8 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
     // Caught before the job exists, so that no signal leaves it running.
     let mut interrupts = Interrupts::catch()
         .map_err(|error| CliError::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
-    let mut launching = pin!(async { launch(client, &spec).await.map(drop) });
+    let permission = replace::permission(asked.allow, &asked.spec)?;
+    let mut launching = pin!(async { launch(client, &spec, &permission).await.map(drop) });
     let early = tokio::select! {
         launched = &mut launching => launched.map(|()| None)?,
         signal = interrupts.next() => Some(signal),
@@ -110,7 +115,11 @@ async fn unless_interrupted(
 }
 
 /// Deploys the job, or runs the finished job of that name again.
-pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<Submitted, CliError> {
+pub(crate) async fn launch(
+    client: &Client,
+    spec: &AgentSpec,
+    permission: &Permission,
+) -> Result<Submitted, CliError> {
     let name = &spec.name;
     let submission = Submission::prepare(client, Source::Job(spec.clone()), None).await?;
     let known = submission.agent().cloned();
@@ -124,9 +133,7 @@ pub(crate) async fn launch(client: &Client, spec: &AgentSpec) -> Result<Submitte
             "choose another name",
         ));
     }
-    let approved = submission
-        .review(client, DiscardArgs::default(), Invocation::default())
-        .await?;
+    let approved = submission.review(client, permission, &[]).await?;
     // This runs nothing, because the job has finished. An emergency stop rejects it before the spec has changed.
     if known
         .as_ref()

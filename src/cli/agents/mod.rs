@@ -2,7 +2,7 @@
 
 pub(super) mod apply;
 pub(super) mod checkpoint;
-pub(super) mod data_loss;
+mod data_loss;
 pub(super) mod emergency;
 #[cfg(test)]
 mod file_tests;
@@ -21,9 +21,10 @@ pub(super) mod wait;
 use clap::{Args, Subcommand};
 
 use self::{
-    data_loss::{DiscardArgs, Invocation},
+    data_loss::Replacement,
     goal::Goal,
     spec::SpecArgs,
+    submit::permission::{AllowArgs, DataArgs, Permission},
 };
 use super::{
     CliError, Context,
@@ -38,7 +39,10 @@ use super::{
     streams::exec::ExecArgs,
 };
 use crate::{
-    client::{AgentAction, Client, ClientError, ExecTarget, Page, types::AgentView},
+    client::{
+        AgentAction, Client, ClientError, Condition, ExecTarget, Page,
+        types::{AgentView, Danger},
+    },
     model::{Generation, Name, Revision},
     project::spec::unset::{self, Unset},
     terminal::units::lifetime,
@@ -56,7 +60,7 @@ pub enum AgentCommand {
         #[command(flatten)]
         how: ChangeArgs,
         #[command(flatten)]
-        discard: DiscardArgs,
+        allow: AllowArgs,
         #[command(flatten)]
         spec: Box<SpecArgs>,
         #[command(flatten)]
@@ -72,7 +76,7 @@ pub enum AgentCommand {
         #[arg(long, value_name = "KEY", value_parser = unset::key)]
         unset: Vec<String>,
         #[command(flatten)]
-        discard: DiscardArgs,
+        allow: AllowArgs,
         #[command(flatten)]
         spec: Box<SpecArgs>,
     },
@@ -105,6 +109,8 @@ pub enum AgentCommand {
         /// New number of replicas, from 1 to 1000
         #[arg(allow_negative_numbers = true)]
         replicas: u32,
+        #[command(flatten)]
+        allow: DataArgs,
     },
     /// Move a replica and its checkpoint (saved state) to another container
     Migrate(Migrate),
@@ -115,7 +121,7 @@ pub enum AgentCommand {
     Restore(history::Restore),
     /// List or download the files in a save of a replica, which need not be running
     Files(history::Files),
-    /// Roll an agent back to an earlier spec
+    /// Roll an agent back to an earlier spec; settings that restrict access stay
     Rollback {
         #[command(flatten)]
         change: Change,
@@ -126,10 +132,16 @@ pub enum AgentCommand {
         #[arg(long)]
         restore_data: bool,
         #[command(flatten)]
-        discard: DiscardArgs,
+        allow: AllowArgs,
     },
     /// Restart an agent's replicas a few at a time, and start those that have exited
-    Restart(Changes),
+    Restart {
+        #[command(flatten)]
+        changes: Changes,
+        /// Restart even if that deletes files that a replica has written and does not keep
+        #[arg(long)]
+        discard_data: bool,
+    },
     /// Start a stopped agent, the replicas of an agent that have exited, or a run of a scheduled job
     Start(Changes),
     /// Stop an agent without removing it
@@ -196,16 +208,16 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
         AgentCommand::Deploy {
             name,
             how,
-            discard,
+            allow,
             spec,
             unset,
-        } => replace::deploy(context, name, how, discard, &spec, unset).await,
+        } => replace::deploy(context, name, how, allow, &spec, unset).await,
         AgentCommand::Update {
             change,
-            discard,
+            allow,
             spec,
             unset,
-        } => replace::update(context, change, discard, &spec, unset).await,
+        } => replace::update(context, change, allow, &spec, unset).await,
         AgentCommand::Run(asked) => job::run(context, *asked).await,
         AgentCommand::Ls(listing) => {
             listing
@@ -239,39 +251,42 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
             exec.run(client, ExecTarget::Replica(&exec.name, replica)).await
         }
         AgentCommand::PortForward(forward) => forward.run(client).await,
-        AgentCommand::Scale { change, replicas } => {
-            let done = change
-                .make(context, AgentAction::Scale(replicas), "scaled")
-                .await?;
-            if replicas > 1
-                && let Ok(agent) = client.agent(&change.name).await
-            {
-                data_loss::warn_of_separate_files(&agent.spec);
-            }
-            done
+        AgentCommand::Scale {
+            change,
+            replicas,
+            allow,
+        } => {
+            let action = AgentAction::Scale(replicas);
+            change.make(context, action, "scaled", &allow.permission()).await
         }
         AgentCommand::Rollback {
             change,
             to,
             restore_data,
-            discard,
+            allow,
         } => {
-            if !change.how.dry_run {
-                let current = client.agent(&change.name).await?.spec;
-                discard
-                    .check(client, &current, None, Invocation::default())
-                    .await?;
-            }
             let action = if restore_data {
                 AgentAction::RollbackWithData
             } else {
                 AgentAction::Rollback
             };
-            change.make(context, action(to), "rolled back").await?
+            change
+                .make(context, action(to), "rolled back", &allow.permission())
+                .await
         }
-        AgentCommand::Restart(changes) => {
-            changes
-                .make(context, AgentAction::Restart, "restarted", None)
+        AgentCommand::Restart {
+            changes,
+            discard_data,
+        } => {
+            let permission = Permission::default().with(Danger::DiscardData, discard_data);
+            let act = async |name: &str| {
+                changes
+                    .of(name)
+                    .make(context, AgentAction::Restart, "restarted", &permission)
+                    .await
+            };
+            NamedKind::Agent
+                .each(client, &changes.names.all, PrefixPolicy::Ask, act)
                 .await
         }
         AgentCommand::Start(changes) => changes.make(context, AgentAction::Start, "started", None).await,
@@ -307,6 +322,13 @@ impl AgentCommand {
 }
 
 impl Changes {
+    fn of(&self, name: &str) -> Change {
+        Change {
+            name: name.to_owned(),
+            how: self.how,
+        }
+    }
+
     /// Changes one agent after the other. With `sure` it is a removal, which asks first.
     async fn make(
         &self,
@@ -318,17 +340,11 @@ impl Changes {
         let client = &context.client;
         let act = async |name: &str| {
             if let Some(sure) = sure {
-                sure.ask(async || Ok(removal::of_agent(&client.agent(name).await?)))
-                    .await?;
+                sure.ask(async || removal::of_agent(client, name).await).await?;
             }
-            if matches!(action, AgentAction::Restart) && !self.how.dry_run {
-                Box::pin(data_loss::before_restart(client, name)).await?;
-            }
-            let change = Change {
-                name: name.to_owned(),
-                how: self.how,
-            };
-            change.make(context, action, sentence).await?
+            self.of(name)
+                .make(context, action, sentence, &Permission::default())
+                .await
         };
         NamedKind::Agent
             .each(
@@ -342,22 +358,48 @@ impl Changes {
 }
 
 impl Change {
-    /// The outer error is the API's refusal of the change.
+    /// Fails if a restart or a rollback would delete files that are not kept.
+    async fn check_files(
+        &self,
+        client: &Client,
+        action: AgentAction<'_>,
+        permission: &Permission,
+    ) -> Result<(), CliError> {
+        let tried;
+        let replacement = match action {
+            AgentAction::Restart => Replacement::Restart,
+            AgentAction::Rollback(_) | AgentAction::RollbackWithData(_) => {
+                let request =
+                    async |client: &Client| client.try_change_agent(&self.name, action, Condition::Any).await;
+                tried = permission.send(client, request).await?;
+                Replacement::Update {
+                    next: tried.agent.as_ref().map(|agent| &*agent.spec),
+                    copied_files: &[],
+                }
+            }
+            _ => return Ok(()),
+        };
+        data_loss::check(client, &client.agent(&self.name).await?, replacement).await
+    }
+
     async fn make(
         &self,
         context: &Context,
         action: AgentAction<'_>,
         sentence: &str,
-    ) -> Result<Result<(), CliError>, ClientError> {
+        permission: &Permission,
+    ) -> Result<(), CliError> {
         let (Self { name, how }, Context { client, output }) = (self, context);
         let condition = condition(how.if_version);
         if how.dry_run {
-            return Ok(rows::dry_run(
-                output,
-                &client.try_change_agent(name, action, condition).await?,
-            ));
+            let request = async |client: &Client| client.try_change_agent(name, action, condition).await;
+            return rows::dry_run(output, &permission.send(client, request).await?);
         }
-        let changed = client.change_agent(name, action, condition).await?;
+        if !permission.allows(Danger::DiscardData) {
+            Box::pin(self.check_files(client, action, permission)).await?;
+        }
+        let request = async |client: &Client| client.change_agent(name, action, condition).await;
+        let changed = permission.send(client, request).await?;
         let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
         let goal = Goal::of(action, changed.revision);
         let mut done = wait::until_done(client, name, goal, how.wait).await;
@@ -372,7 +414,7 @@ impl Change {
                  `quorate events` a cancellation"
             );
         }
-        Ok(shown.and(done))
+        shown.and(done)
     }
 }
 

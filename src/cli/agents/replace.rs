@@ -1,23 +1,30 @@
 //! `agent deploy` and `agent update`, which replace the spec of an agent.
 
 use super::{
-    Change, ChangeArgs,
-    data_loss::{DiscardArgs, Invocation},
-    find, rows,
+    Change, ChangeArgs, find, rows,
     spec::SpecArgs,
-    submit::{Outcome, Source, Submission},
+    submit::{
+        Outcome, Source, Submission,
+        permission::{AllowArgs, Permission},
+    },
     wait,
 };
-use crate::{CliError, Context, client::types::Changed, model::Name, project::spec::unset::Unset};
+use crate::{
+    CliError, Context,
+    client::types::{Changed, Danger},
+    model::Name,
+    project::spec::unset::Unset,
+};
 
 pub(super) async fn deploy(
     context: &Context,
     name: Option<Name>,
     how: ChangeArgs,
-    discard: DiscardArgs,
+    allow: AllowArgs,
     spec: &SpecArgs,
     unset: Unset,
 ) -> Result<(), CliError> {
+    let permission = permission(allow, spec)?;
     let unset = Unset {
         prefix: spec.prefix.clone(),
         ..unset
@@ -35,7 +42,7 @@ pub(super) async fn deploy(
     Box::pin(replace(
         context,
         Change { name, how },
-        discard,
+        &permission,
         Source::Whole(spec, inputs),
     ))
     .await
@@ -44,7 +51,7 @@ pub(super) async fn deploy(
 pub(super) async fn update(
     context: &Context,
     change: Change,
-    discard: DiscardArgs,
+    allow: AllowArgs,
     spec: &SpecArgs,
     unset: Vec<String>,
 ) -> Result<(), CliError> {
@@ -52,13 +59,21 @@ pub(super) async fn update(
     fields.unset.keys = unset;
     fields.unset.prefix = spec.prefix.clone();
     let source = Source::Fields(change.name.clone(), fields);
-    Box::pin(replace(context, change, discard, source)).await
+    Box::pin(replace(context, change, &permission(allow, spec)?, source)).await
+}
+
+/// These commands name their agent, so they may replace that of a project.
+pub(super) fn permission(allow: AllowArgs, spec: &SpecArgs) -> Result<Permission, CliError> {
+    Ok(allow
+        .permission()
+        .with(Danger::Replace, true)
+        .with_flags(spec.flags()?))
 }
 
 async fn replace(
     context: &Context,
     change: Change,
-    discard: DiscardArgs,
+    permission: &Permission,
     source: Source,
 ) -> Result<(), CliError> {
     let Context { client, output } = context;
@@ -67,9 +82,9 @@ async fn replace(
     let submission = Submission::prepare(client, source, how.if_version).await?;
     if how.dry_run {
         submission.check_overrides()?;
-        return rows::dry_run(output, &submission.dry_run(client).await?);
+        return rows::dry_run(output, &submission.dry_run(client, permission).await?);
     }
-    let approved = submission.review(client, discard, Invocation::default()).await?;
+    let approved = submission.review(client, permission, &[]).await?;
     let submitted = approved.submit(client).await?;
     let mut goal = submitted.goal();
     if must_run {

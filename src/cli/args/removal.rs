@@ -1,5 +1,7 @@
 //! Removals: the options of `rm`, and what one will do, for who is asked about it.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::{
@@ -9,13 +11,17 @@ use super::{
 use crate::{
     CliError, Context,
     client::{
-        Client, ClientError, Condition,
-        types::{AgentView, Changed, ContainerView, ManagerView},
+        Client, ClientError, Condition, Page,
+        checkpoints::SavePath,
+        types::{Changed, ContainerView, ManagerView},
     },
     containers::container::condition,
-    model::{ManagerId, Revision},
-    output::word,
+    model::{ManagerId, Revision, save::is_scratch},
+    output::{all_pages, bytes, word},
 };
+
+/// How many replicas, and how many files of each, the question of `agent rm` names.
+const NAMED: usize = 5;
 
 /// What `rm` is for.
 #[derive(Debug, Args)]
@@ -51,11 +57,59 @@ impl Removal {
     }
 }
 
-pub(crate) fn of_agent(agent: &AgentView) -> String {
-    format!(
+/// Says what is deleted with an agent, and names the files in its latest saves.
+pub(crate) async fn of_agent(client: &Client, name: &str) -> Result<String, CliError> {
+    let agent = client.agent(name).await?;
+    let text = format!(
         "Agent {} will be stopped, and its spec, history and checkpoints will be deleted. Running replicas: {} of {}.",
         agent.name, agent.counts.running, agent.spec.replicas
-    )
+    );
+    let fetch = async |page: &Page| client.checkpoints_without_digests(name, page).await;
+    let checkpoints = all_pages(Page::default(), fetch).await?.items;
+    // The list is oldest first, so each replica's latest checkpoint remains.
+    let latest = BTreeMap::from_iter(checkpoints.iter().map(|one| (one.replica, one.bytes)));
+    let mut lines = vec![text];
+    for (&replica, &size) in latest.iter().take(NAMED) {
+        let (files, size) = largest_files(client, name, replica)
+            .await
+            .unwrap_or_else(|| ("its checkpoint".to_owned(), size));
+        lines.extend(
+            (!files.is_empty())
+                .then(|| format!("{name}/{replica} loses {} of saved data: {files}.", bytes(size))),
+        );
+    }
+    if latest.len() > NAMED {
+        let size = bytes(latest.values().skip(NAMED).sum());
+        lines.push(format!("{} more replica(s) lose {size}.", latest.len() - NAMED));
+    }
+    Ok(lines.join(" "))
+}
+
+/// The largest among the first files of a replica's latest save, and the size of all. It is `None` if they cannot be listed.
+async fn largest_files(client: &Client, agent: &str, replica: u32) -> Option<(String, u64)> {
+    let which = SavePath {
+        agent,
+        replica: Some(replica),
+        at: None,
+        path: None,
+    };
+    let page = Page {
+        limit: Some(1000),
+        ..Page::default()
+    };
+    let saved = client.saved_files(which, &page).await.ok()?;
+    let mut files = saved.items;
+    files.retain(|file| file.bytes > 0 && file.path != ".quorate-files/code.index");
+    files.sort_by_cached_key(|file| (is_scratch(&file.path), std::cmp::Reverse(file.bytes)));
+    let mut names = Vec::from_iter(files.iter().take(NAMED).map(|file| {
+        let path = file
+            .path
+            .trim_start_matches(".quorate-files/")
+            .trim_start_matches("code/");
+        format!("{path} ({})", bytes(file.bytes))
+    }));
+    names.extend((files.len() > NAMED || saved.next.is_some()).then(|| "and more".to_owned()));
+    Some((names.join(", "), saved.bytes))
 }
 
 pub(crate) fn of_container(container: &ContainerView) -> String {

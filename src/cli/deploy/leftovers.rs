@@ -12,8 +12,9 @@ use crate::{
     model::{AgentSpec, Desired, Labels},
     output::all_pages,
     project::{
-        directory::Project,
-        drafts::{DEPLOYMENT_LABEL, Draft},
+        blocking,
+        directory::{Project, fingerprint},
+        drafts::{DEPLOYMENT_LABEL, Draft, FINGERPRINT_LABEL},
     },
 };
 
@@ -38,6 +39,8 @@ struct Declared {
     is_list: bool,
     /// The specs of those that exist.
     current: Vec<Arc<AgentSpec>>,
+    /// The fingerprint of the project's source code.
+    fingerprint: String,
 }
 
 fn group(spec: &AgentSpec) -> Option<&str> {
@@ -60,16 +63,24 @@ impl Declared {
         self.names.iter().any(|own| own == name)
     }
 
-    /// The label changes only with the code, so it never creates a generation by itself.
+    /// The labels change only with the code, so they never create a generation by themselves.
     fn label(&self, spec: &mut AgentSpec) {
         // A list keeps its value when its first entry is renamed.
         let inherited = self.current.iter().find_map(|own| group(own));
-        let value = match self.current.iter().find(|own| own.name == spec.name) {
-            Some(own) if has_same_code(own, spec) => group(own),
-            _ => inherited.filter(|_| self.is_list).or(Some(self.main())),
+        let values = match self.current.iter().find(|own| own.name == spec.name) {
+            Some(own) if has_same_code(own, spec) => [group(own), own.labels.get(FINGERPRINT_LABEL)],
+            _ => [
+                inherited.filter(|_| self.is_list).or(Some(self.main())),
+                Some(self.fingerprint.as_str()),
+            ],
         };
-        let others = spec.labels.iter().filter(|(key, _)| *key != DEPLOYMENT_LABEL);
-        let pairs = others.chain(value.map(|value| (DEPLOYMENT_LABEL, value)));
+        let keys = [DEPLOYMENT_LABEL, FINGERPRINT_LABEL];
+        let others = spec.labels.iter().filter(|(key, _)| !keys.contains(key));
+        let pairs = others.chain(
+            keys.into_iter()
+                .zip(values)
+                .filter_map(|(key, value)| Some((key, value?))),
+        );
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
         if let Ok(labels) = Labels::new(pairs.collect()) {
             spec.labels = labels;
@@ -110,7 +121,9 @@ impl Deployment<'_> {
         drafts: Vec<&mut Draft>,
     ) -> Result<Leftovers, CliError> {
         let (client, prefix) = (&self.context.client, &self.args.spec.prefix);
+        let location = project.location.clone();
         let mut declared = Declared {
+            fingerprint: blocking(move || Ok(fingerprint::of(&location))).await?,
             names: drafts.iter().map(|draft| draft.spec.name.to_string()).collect(),
             is_list: project.settings.agents.is_some(),
             ..Declared::default()
@@ -168,6 +181,7 @@ mod tests {
             names: vec!["shop".into()],
             is_list: false,
             current: vec![Arc::new(spec("shop", "serve", "a"))],
+            ..Declared::default()
         }
     }
 

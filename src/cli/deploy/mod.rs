@@ -1,7 +1,7 @@
 //! `quorate deploy` and `quorate init`: from a project's directory to a running agent.
 //!
 //! A deployment runs the project's build, packs its code, assembles and checks the specs, and builds the dependencies. It
-//! then checks the quota, shows what would change, and may ask. Only then does it change an agent: it uploads what is missing,
+//! then checks the quota, shows what would change, and refuses a dangerous change. Only then does it change an agent: it uploads what is missing,
 //! runs the release command, and updates one agent after the other. Every step can be repeated, so the same command completes an
 //! interrupted deployment. Progress goes to standard error, and results to standard output.
 //!
@@ -37,13 +37,20 @@ use tokio::time::{Instant, timeout};
 use self::submit::Deployed;
 use super::{
     CliError, Context,
-    agents::{apply::quota::reordered, data_loss::DiscardArgs, find, rows, spec::SpecArgs, submit::Approved},
-    args::confirm::ConfirmArgs,
+    agents::{
+        apply::quota::reordered,
+        find, rows,
+        spec::SpecArgs,
+        submit::{
+            Approved,
+            permission::{AllowArgs, Permission},
+        },
+    },
     gateway,
     output::bytes,
 };
 use crate::{
-    client::ClientError,
+    client::{ClientError, types::Danger},
     model::{AgentKind, BundleId, Bundles, Name, text::escaped},
     project::{
         bundles::{
@@ -97,10 +104,14 @@ pub struct DeployArgs {
     /// Save the flags of this deployment in quorate.toml, once it has succeeded
     #[arg(long, conflicts_with_all = ["dry_run", "watch"])]
     save: bool,
+    /// Has no effect, because this command asks no questions
+    #[arg(id = "yes", short = 'y', long = "yes")]
+    _yes: bool,
     #[command(flatten)]
-    confirm: ConfirmArgs,
-    #[command(flatten)]
-    discard: DiscardArgs,
+    allow: AllowArgs,
+    /// Allow replacing the agent of another project with the same name; --name also allows it
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     dockerfile: dockerfile::DockerfileArgs,
     #[command(flatten)]
@@ -113,6 +124,11 @@ pub struct DeployArgs {
 }
 
 impl DeployArgs {
+    fn permission(&self) -> Result<Permission, CliError> {
+        let permission = self.allow.permission().with_flags(self.spec.flags()?);
+        Ok(permission.with(Danger::Replace, self.replace || self.name.is_some()))
+    }
+
     fn options(&self) -> Options<'_> {
         Options {
             name: self.name.as_ref(),

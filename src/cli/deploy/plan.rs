@@ -4,7 +4,6 @@ use super::{Deployment, changes::Changes};
 use crate::{
     CliError,
     agents::{
-        data_loss::Invocation,
         find,
         submit::{Approved, Submission},
     },
@@ -33,31 +32,24 @@ impl Deployment<'_> {
         }
     }
 
-    /// Prints what changes, and asks a terminal if that may be a mistake or would delete data.
+    /// Prints what changes, and fails if that is dangerous.
     /// The first `defined` agents are named by the project, and the others follow from its `Procfile`.
     pub(super) async fn review(&self, drafts: &[&Draft], defined: usize) -> Result<Reviewed, CliError> {
         let client = &self.context.client;
-        let invocation = Invocation {
-            yes: self.args.confirm.yes,
-            ..Invocation::default()
-        };
+        let permission = self.args.permission()?;
         let mut agents = Vec::new();
         let mut starts_anew = false;
-        let mut needs_consent = false;
         for (at, draft) in drafts.iter().enumerate() {
             let submission = Submission::of_draft(client, draft).await?;
             if let Some(agent) = submission.agent() {
                 check_origin(draft, &agent.spec, at < defined)?;
                 let spec = submission.spec();
                 starts_anew |= !spec.runs_as(&agent.spec);
-                needs_consent |= Changes::between(&agent.spec, &spec).report(&spec.name);
+                Changes::between(&agent.spec, &spec).report(&spec.name);
             } else {
                 starts_anew = true;
             }
-            agents.push(submission.review(client, self.args.discard, invocation).await?);
-        }
-        if needs_consent {
-            self.args.confirm.warn("nothing has been changed yet").await?;
+            agents.push(submission.review(client, &permission, &[]).await?);
         }
         Ok(Reviewed { agents, starts_anew })
     }

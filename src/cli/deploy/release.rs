@@ -209,7 +209,7 @@ async fn run_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Result
         remove_job(client, spec, args).await?;
     }
     eprintln!("running the release command as job {name}");
-    let mut started = Box::pin(job::launch(client, spec)).await?;
+    let mut started = Box::pin(job::launch(client, spec, &args.permission()?)).await?;
     // Only the managers know whether the spec is a new generation, because they complete it.
     started.generation = client.agent(name).await?.generation;
     started.revision = 0;

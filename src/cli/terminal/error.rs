@@ -150,6 +150,17 @@ impl CliError {
 
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
+        let dangers = error.dangers();
+        if !dangers.is_empty() {
+            let details = Vec::from_iter(dangers.iter().map(|one| escaped(&one.detail)));
+            let advice = Vec::from_iter(dangers.iter().map(|one| one.advice.as_str())).join("; ");
+            let flags = Vec::from_iter(dangers.iter().map(|one| one.flag.as_str())).join(" ");
+            let next = format!("nothing was changed; {advice}; or, to go ahead, pass {flags}");
+            return Self {
+                code: CONFLICT,
+                ..Self::usage(details.join("\nerror: "), escaped(&next))
+            };
+        }
         let (code, next) = match &error {
             ClientError::Setup(_) => (
                 USAGE,

@@ -50,16 +50,27 @@ pub enum AgentAction<'a> {
 }
 
 impl AgentAction<'_> {
-    fn request(self, name: &str, condition: Condition) -> Result<Outgoing, ClientError> {
+    fn request(
+        self,
+        name: &str,
+        condition: Condition,
+        allow: Option<&String>,
+    ) -> Result<Outgoing, ClientError> {
         let path = at("agents", name);
         let post = |verb| Outgoing::write(Method::POST, format!("{path}/{verb}"));
         Ok(condition.on(match self {
-            Self::Update(spec) => spec_request(Method::PUT, &path, spec.image.as_deref()).json(spec)?,
-            Self::UpdateJson(spec) => spec_request(Method::PUT, &path, spec["image"].as_str()).json(spec)?,
-            Self::Scale(replicas) => post("scale").json(&ScaleRequest { replicas })?,
+            Self::Update(spec) => spec_request(Method::PUT, &path, spec.image.as_deref())
+                .query("allow", allow)
+                .json(spec)?,
+            Self::UpdateJson(spec) => spec_request(Method::PUT, &path, spec["image"].as_str())
+                .query("allow", allow)
+                .json(spec)?,
+            Self::Scale(replicas) => post("scale")
+                .query("allow", allow)
+                .json(&ScaleRequest { replicas })?,
             Self::Rollback(generation) | Self::RollbackWithData(generation) => {
                 let restore_data = matches!(self, Self::RollbackWithData(_));
-                post("rollback").json(&RollbackRequest {
+                post("rollback").query("allow", allow).json(&RollbackRequest {
                     generation,
                     restore_data,
                 })?
@@ -129,13 +140,13 @@ impl Client {
         condition: Condition,
     ) -> Result<Outgoing, ClientError> {
         let AgentAction::Update(spec) = action else {
-            return action.request(name, condition);
+            return action.request(name, condition, self.allow.as_ref());
         };
         let original = self
             .original::<AgentView>(Outgoing::read(at("agents", name)))
             .await?;
         let spec = with_unknown(json!(spec), original.as_ref(), "/spec");
-        AgentAction::UpdateJson(&spec).request(name, condition)
+        AgentAction::UpdateJson(&spec).request(name, condition, self.allow.as_ref())
     }
 
     /// Why each container would or would not get an agent now.

@@ -147,6 +147,11 @@ impl Listing {
         find(&self.tree, path)
     }
 
+    /// All entries, in the order of the archive.
+    pub fn entries(&self) -> impl Iterator<Item = SavedFile> {
+        self.tree.entries().map(|(path, entry)| describe(path, entry))
+    }
+
     /// The `page` of the entries at and below `root`, with the number and the size of all of them. Blocks.
     pub fn page(&self, root: &Path, page: Range<usize>) -> (Vec<SavedFile>, usize, u64) {
         let (mut listed, mut count, mut bytes) = (Vec::new(), 0, 0);

@@ -9,3 +9,4 @@ pub mod digest;
 pub(super) mod files;
 pub(super) mod history;
 pub mod save;
+mod scratch;

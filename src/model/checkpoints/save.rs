@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use super::history::{SaveChoice, SavedFile, rfc_3339};
+pub use super::scratch::is_scratch;
 use crate::{Blob, PlacementId, Revision, Timestamp};
 
 /// The directory of a save with the files that differ from the replica's bundle.

@@ -171,10 +171,26 @@ impl Command {
         )
     }
 
+    /// Whether it changes an agent only if that has a [certain generation](Precondition::Generation).
+    pub fn is_bound_to_generation(&self) -> bool {
+        matches!(
+            self,
+            Self::Agent(AgentCommand::Change {
+                condition: Precondition::Generation(_),
+                ..
+            })
+        )
+    }
+
     /// The cluster version that the command and its contents need. It is not proposed before the cluster is finalized at that
     /// version, because an older manager could not read it, or would lose a part of it. Apply must not depend on this value.
     pub fn since(&self) -> u16 {
         match self {
+            Self::Agent(AgentCommand::Change { change, .. }) if self.is_bound_to_generation() => match change
+            {
+                AgentEdit::Update(spec) => spec.since().max(5),
+                _ => 5,
+            },
             Self::Cluster(ClusterCommand::Finalize { .. }) => 1,
             Self::Agent(AgentCommand::Report { reports, .. }) if reports.iter().any(|one| one.needs_v5()) => {
                 5

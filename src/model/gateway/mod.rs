@@ -1,5 +1,6 @@
 //! How agents are exposed through the gateway, and who may call them. `docs/gateway.md` describes the behaviour.
 
+mod access;
 mod certificate;
 mod hosts;
 mod signature;
@@ -9,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::access::WiderAccess;
 pub use self::certificate::GatewayHosts;
 pub use self::certificate::{ACME_ACCOUNT, HostCertificate, MAX_CERTIFICATES};
 pub use self::{

@@ -16,6 +16,9 @@ pub enum Precondition {
     Version(Vec<Revision>),
     /// The object does not exist (`If-None-Match: *`).
     Absent,
+    /// The agent's spec has this generation. The API sets it for a change that it has judged, and judges again if it fails, so that
+    /// rejection is not stored for an idempotency key. It needs cluster version 5.
+    Generation(u64),
 }
 
 impl Precondition {
@@ -26,6 +29,8 @@ impl Precondition {
             Self::Exists => current.is_some(),
             Self::Version(versions) => current.is_some_and(|current| versions.contains(&current)),
             Self::Absent => current.is_none(),
+            // A version says nothing about it, so the commands of agents check it themselves.
+            Self::Generation(_) => false,
         }
     }
 }

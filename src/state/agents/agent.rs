@@ -126,7 +126,9 @@ impl State {
             kind: ObjectKind::Agent,
             name: id.to_string(),
         })?;
-        condition.check(Some(known.version))?;
+        if *condition != Precondition::Generation(known.generation) {
+            condition.check(Some(known.version))?;
+        }
         Ok(known.clone())
     }
 

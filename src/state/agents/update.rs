@@ -65,6 +65,28 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// The spec that an agent has after an edit, if apply accepts that. It is `None` if the edit sets no spec.
+    pub fn spec_after(&self, known: &Agent, edit: &AgentEdit) -> Option<Arc<AgentSpec>> {
+        let spec = match edit {
+            AgentEdit::Update(spec) => spec.clone(),
+            AgentEdit::Scale(replicas) => return Some(scaled(&known.spec, *replicas)),
+            AgentEdit::Rollback(to) | AgentEdit::RollbackWithData(to) => {
+                self.restored_spec(&rollback::target(known, *to).ok()?.spec, &known.spec)
+            }
+            AgentEdit::Restart | AgentEdit::Resume => return None,
+        };
+        Some(self.completed(known, spec))
+    }
+
+    /// A spec with the settings that it inherits from the agent's current one.
+    fn completed(&self, known: &Agent, spec: Arc<AgentSpec>) -> Arc<AgentSpec> {
+        let mut spec = with_files_of(&known.spec, spec);
+        if self.is_v5() {
+            Arc::make_mut(&mut spec).inherit_defaults(&known.spec);
+        }
+        self.with_retention(Some(&known.spec), spec)
+    }
+
     fn roll_back(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
         let reason = format!("rolled back to generation {}", past.generation);
         self.update(known, self.restored_spec(&past.spec, &known.spec), &reason)
@@ -92,11 +114,7 @@ impl State {
     }
 
     fn update(&mut self, known: &Agent, spec: Arc<AgentSpec>, reason: &str) -> Result<(), Rejection> {
-        let mut spec = with_files_of(&known.spec, spec);
-        if self.is_v5() {
-            Arc::make_mut(&mut spec).inherit_defaults(&known.spec);
-        }
-        let spec = self.with_retention(Some(&known.spec), spec);
+        let spec = self.completed(known, spec);
         if spec == known.spec {
             return Ok(());
         }
@@ -260,6 +278,10 @@ impl State {
             }) {
                 bundles.kept_files = current.kept_files().to_vec();
             }
+        }
+        // Nobody who goes back to earlier code means to undo a restriction of access.
+        if self.is_v5() {
+            Arc::make_mut(&mut spec).narrow_access_to(current);
         }
         // It does not change `sync` either.
         if spec.sync != current.sync {

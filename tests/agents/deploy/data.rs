@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use super::{Project, deploy, platforms::on_terminal, prints};
+use super::{Project, dangers::saved, deploy, platforms::on_terminal, prints};
 use crate::stage::Stage;
 
 /// A program that counts its starts in the database that `path` evaluates to.
@@ -35,12 +35,9 @@ async fn a_database_beside_the_code_outlives_updates_and_moves() {
     project.write("agent.toml", "name = 'shop'\ncommand = 'python3 -u main.py'");
     stage.ok("apply -f shop/agent.toml --wait").await;
     prints(&stage, "shop", "second 4").await;
-    let scaled = stage.fed("agent scale shop 2", b"").await;
-    let said = String::from_utf8_lossy(&scaled.stderr);
-    assert!(
-        scaled.status.success() && said.contains("has its own files"),
-        "{said}"
-    );
+    stage
+        .fails("agent scale shop 2", 4, "has written: data/app.db")
+        .await;
 
     project.write("quorate.toml", "keep_files = ['../app.db']");
     stage.fails("deploy shop", 2, "relative path").await;
@@ -70,9 +67,11 @@ async fn an_update_does_not_delete_a_database_unasked() {
             .fails(line, 1, "shop/1 has written: ./app.db, ./notes\n")
             .await;
     }
-    assert!(!on_terminal(&stage, "deploy shop --env A=1", "n\n").await);
+    assert!(!on_terminal(&stage, "deploy shop --env A=1", "y\n").await);
     assert_eq!(stage.running("shop").await.generation, 2);
-    assert!(on_terminal(&stage, "agent update shop --env A=1 --wait", "y\n").await);
+    stage
+        .ok("agent update shop --env A=1 --wait --discard-data")
+        .await;
 
     // A downloaded file becomes the first content of a link.
     let saved = stage.ok("agent exec shop -- cat app.db").await;
@@ -88,31 +87,24 @@ async fn an_update_does_not_delete_a_database_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_is_only_warned_of_other_files_and_by_a_restart() {
+async fn any_file_but_a_log_stops_an_update_and_a_restart() {
     let stage = Stage::with_processes(&["a"]).await;
     Project::new(&stage, "shop").write("run.sh", "echo a >> $FILE; exec sleep 1000");
     let said = deploy(&stage, "shop --keep-files=false --env FILE=notes").await.1;
     assert!(said.contains("--keep-files keeps them"), "{said}");
-    assert!(!on_terminal(&stage, "deploy shop --env FILE=draft", "n\n").await);
-    for (line, file) in [
-        ("deploy shop --env FILE=draft", "notes"),
-        ("agent rollback shop --wait", "draft"),
-        ("agent update shop --env FILE=app.db --wait", "notes"),
-        ("agent restart shop --wait", "app.db"),
-    ] {
-        let output = stage.fed(line, b"").await;
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.success() && said.contains(&format!("shop/1 has written: ./{file};")),
-            "{line}: {said}"
-        );
-    }
     for line in [
-        "deploy shop --env FILE=notes",
+        "deploy shop --keep-files=false --env FILE=server.log",
         "agent deploy --name shop -- sleep 1000",
+        "agent restart shop",
     ] {
-        stage.fails(line, 1, "shop/1 has written: ./app.db\n").await;
+        stage.fails(line, 1, "shop/1 has written: ./notes\n").await;
     }
+    stage.ok("agent restart shop --wait --discard-data").await;
+    stage
+        .ok("agent update shop --env FILE=server.log --wait --discard-data")
+        .await;
+    stage.ok("agent restart shop --wait").await;
+    stage.ok("agent rollback shop --wait").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -234,24 +226,27 @@ async fn formerly_kept_files_are_no_checkpoint_and_an_upload_does_not_drop_them_
     project.write("quorate.toml", "update.settle = '1s'");
     project.write(
         "run.sh",
-        "touch notes; test -e $QUORATE_CHECKPOINT; echo $STEP $?; exec sleep 1000",
+        "echo a > notes; test -e $QUORATE_CHECKPOINT; echo $STEP $?; exec sleep 1000",
     );
     deploy(&stage, "bot --keep-files").await;
-    deploy(&stage, "bot --keep-files=false --env STEP=off").await;
+    deploy(&stage, "bot --keep-files=false --env STEP=off --discard-data").await;
     prints(&stage, "bot", "off 1").await;
 
-    deploy(&stage, "bot --keep-files").await;
+    deploy(&stage, "bot --keep-files --discard-data").await;
+    saved(&stage, "bot", 1, "notes").await;
     stage.ok("agent pause bot --wait").await;
-    assert!(!on_terminal(&stage, "agent checkpoint put bot bot/run.sh", "n\n").await);
     stage.ok("agent checkpoint get bot --out files.tar").await;
-    for (file, is_warned) in [("files.tar", false), ("bot/run.sh", true)] {
-        let output = stage.fed(&format!("agent checkpoint put bot {file}"), b"").await;
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.success() && said.contains("starts without the files") == is_warned,
-            "{said}"
-        );
+    // The second round replaces an uploaded archive, and not a save.
+    for _ in 0..2 {
+        let plain = "agent checkpoint put bot bot/run.sh";
+        stage
+            .fails(plain, 4, "bot/1 would start without its kept files: notes\n")
+            .await;
+        stage.ok("agent checkpoint put bot files.tar").await;
     }
+    stage
+        .ok("agent checkpoint put bot bot/run.sh --discard-data")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,23 +59,6 @@ async fn a_procfile_runs_its_release_command_first_and_a_failed_one_changes_noth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminal_is_asked_before_another_project_is_replaced_and_a_script_is_warned() {
-    let stage = Stage::with_processes(&[]).await;
-    let project = Project::new(&stage, "shop");
-    project.says("one");
-    stage.ok("deploy shop --no-wait --state-dir").await;
-
-    let other = Project::new(&stage, "other");
-    other.says("two");
-    assert!(!on_terminal(&stage, "deploy other --name shop --no-wait", "\n").await);
-    let (_, said) = deploy(&stage, "other --name shop --no-wait --state-dir").await;
-    assert!(
-        said.contains("of another project, ") && said.contains("/shop; "),
-        "{said}"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn render_generates_a_secret_once_and_an_invalid_file_is_named() {
     let stage = Stage::with_processes(&["a"]).await;
     let project = Project::new(&stage, "shop");

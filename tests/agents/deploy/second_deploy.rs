@@ -56,11 +56,15 @@ async fn a_removed_service_and_another_compose_project_are_named() {
         "{said}"
     );
     blog.write("compose.yaml", &file.replace("/a", "/b"));
-    let said = output(&stage, "apply --dry-run -f blog/compose.yaml").await;
-    assert!(
-        said.contains("replaces agent app-web of another project"),
-        "{said}"
-    );
+    for line in [
+        "apply --dry-run -f blog/compose.yaml",
+        "apply -f blog/compose.yaml",
+    ] {
+        stage
+            .fails(line, 4, "replace agent app-old of another project")
+            .await;
+    }
+    stage.ok("apply --dry-run -f blog/compose.yaml --replace").await;
 
     shop.write("compose.yaml", &file.replace("old", "new"));
     assert_eq!(leftovers(&stage, "apply -f shop/compose.yaml").await, "app-old");

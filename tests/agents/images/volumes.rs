@@ -184,10 +184,9 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     fixture.prints(&web, "has one two").await;
     assert_eq!(exec("cat /uploads/list /src/page").await, "one\nedited\n");
 
-    // A file that may have been generated gets only a warning.
-    exec("cp /app/data/a.db /src/made").await;
     describe(&format!("scale: 2, tmpfs: /app/data, {mounts}"));
-    stage.ok(&apply).await;
+    stage.fails(&apply, 4, "has kept: a.db in volume").await;
+    stage.ok(&format!("{apply} --discard-data")).await;
     assert_eq!(exec("cat /uploads/list").await, "one\n");
 }
 

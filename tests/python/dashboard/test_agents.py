@@ -162,6 +162,21 @@ class Agents(ActionTest):
         self.assertEqual(self.spec("scaled")["replicas"], 1)
         expect(page.locator("tbody tr")).to_have_count(1)
 
+    def test_a_dangerous_change_is_refused_until_it_is_allowed(self) -> None:
+        script = 'echo row > "$QUORATE_STATE_DIR/rows.db"; exec sleep 1000'
+        self.cluster.deploy("ledger", command="sh", args=["-c", script], checkpoint={"directory": True})
+        until("the database is saved", lambda: any(save["bytes"] > 1024 for save in self.client.saves("ledger")))
+        page = self.open("/agents/ledger", role="operator")
+        page.get_by_role("button", name="Scale", exact=True).click()
+        dialog = page.get_by_role("dialog")
+        dialog.get_by_label("Replicas").fill("2")
+        dialog.get_by_role("button", name="Scale", exact=True).click()
+        expect(dialog).to_contain_text("Nothing was changed")
+        self.assertEqual(self.spec("ledger")["replicas"], 1)
+        dialog.get_by_label("rows.db").check()
+        self.submit(page, "Scale", "quorate agent scale ledger 2 --separate-files")
+        self.assertEqual(self.spec("ledger")["replicas"], 2)
+
     def test_restart_pause_resume_stop_start_and_delete(self) -> None:
         self.cluster.deploy("cycled")
         epoch = self.client.agent("cycled")["epoch"]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{CheckpointPolicy, HostInfo},
-    project::drafts::{DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL},
+    project::drafts::{DEPLOYMENT_LABEL, FINGERPRINT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL},
 };
 
 /// Copies an agent's bundles or uploaded image to its new spec, with the constraints on the platform that its dependencies were built for.
@@ -29,7 +29,12 @@ pub(super) fn keep_bundles(current: &Value, wanted: &mut Value) {
         }
         wanted["checkpoint"]["directory"] = true.into();
     }
-    for label in [SOURCE_LABEL, DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL] {
+    for label in [
+        SOURCE_LABEL,
+        DEPLOYMENT_LABEL,
+        FINGERPRINT_LABEL,
+        RELEASE_INPUT_LABEL,
+    ] {
         if let Some(value) = current["labels"].get(label) {
             wanted["labels"][label] = value.clone();
         }

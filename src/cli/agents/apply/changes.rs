@@ -133,7 +133,7 @@ impl Changes {
                     let complete: Complete = if keeps_bundles {
                         bundles::keep_bundles
                     } else {
-                        source::reconcile_and_warn
+                        source::reconcile
                     };
                     let name = spec.name.clone();
                     let submission =

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use serde_json::json;
 
 use super::source;
 use crate::{
     CliError,
-    client::{Client, ClientError},
+    agents::submit::permission::Permission,
+    client::{Client, ClientError, types::Danger},
     prefix::Prefix,
     project::{
         compose::{Cluster, ComposeOptions, Prepared, Services},
@@ -43,6 +45,13 @@ pub struct ComposeArgs {
 }
 
 impl ComposeArgs {
+    /// Adds the dangers that these options ask for.
+    pub(super) fn extend(&self, permission: Permission) -> Permission {
+        permission
+            .with(Danger::Replace, self.project_name.is_some())
+            .with_flags(self.publish.then(|| json!({"container": {"publish": []}})))
+    }
+
     pub(super) fn options(&self) -> ComposeOptions {
         ComposeOptions {
             project_name: self.project_name.clone(),
@@ -65,7 +74,7 @@ impl ComposeArgs {
         }
         let cluster = read_cluster(client, &services).await?;
         let own = source::of(&services).await;
-        source::report_undeclared(client, &services, own.as_deref()).await;
+        source::report_undeclared(client, &services, own.as_ref().map(|own| own.source.as_str())).await;
         let mut prepared = self
             .options()
             .prepare(&cluster, services, uploads.then_some(client))

@@ -24,13 +24,10 @@ use serde_json::{Value, json};
 
 pub(crate) use self::diff::diff;
 use self::{changes::Changes, compose_args::ComposeArgs, quota::Origin};
-use super::{
-    data_loss::{DiscardArgs, Invocation},
-    wait,
-};
+use super::{submit::permission::AllowArgs, wait};
 use crate::{
     CliError, Context,
-    client::Client,
+    client::{Client, types::Danger},
     model::{AgentSpec, MAX_CONFIG_BYTES, Name, text::escaped},
     project::{
         compose::{self, Services, is_compose},
@@ -80,7 +77,10 @@ pub struct Apply {
     #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
     wait: Option<u64>,
     #[command(flatten)]
-    discard: DiscardArgs,
+    allow: AllowArgs,
+    /// Allow replacing the agents of another Compose project with the same name
+    #[arg(long)]
+    replace: bool,
 }
 
 /// A document with several objects.
@@ -319,19 +319,22 @@ pub(crate) async fn apply(context: &Context, asked: Apply) -> Result<(), CliErro
     let objects = asked.files.prepare(client, !asked.dry_run).await?;
     let changes = Changes::of(client, objects).await?;
     let changes = changes.within_quotas(client, asked.dry_run).await?;
+    let permission = asked.allow.permission().with(Danger::Replace, asked.replace);
+    let permission = asked.files.compose.extend(permission);
     let mut reviewed = Vec::new();
     for agent in changes.agents {
         let submission = agent.submission;
         let result = result_of(submission.current_json(), submission.wanted_json());
-        let invocation = Invocation {
-            copied_files: &agent.copied_files,
-            ..Invocation::default()
-        };
         let mut approved = None;
         if asked.dry_run {
             submission.check_overrides()?;
+            submission.judge(client, &permission).await?;
         } else {
-            approved = Some(submission.review(client, asked.discard, invocation).await?);
+            approved = Some(
+                submission
+                    .review(client, &permission, &agent.copied_files)
+                    .await?,
+            );
         }
         reviewed.push((agent.name, agent.wave, result, approved));
     }

@@ -1,6 +1,6 @@
-//! Records where a Compose project comes from, and warns about another project of the same name and about removed services.
+//! Records where a Compose project comes from, and warns about removed services.
 //!
-//! The label is written only with another change, so an unchanged service stays unchanged from any directory.
+//! The labels are written only with another change, so an unchanged service stays unchanged from any directory.
 
 use serde_json::Value;
 
@@ -11,21 +11,36 @@ use crate::{
     project::{
         blocking,
         compose::{PROJECT_LABEL, Services},
-        directory::{Location, git},
-        drafts::SOURCE_LABEL,
+        directory::{Location, fingerprint, git},
+        drafts::{FINGERPRINT_LABEL, SOURCE_LABEL},
     },
 };
 
-/// The project's repository or directory.
-pub(super) async fn of(services: &Services) -> Option<String> {
-    let directory = services.directory.clone()?;
-    blocking(move || Ok(git::source(&Location::of(&directory, None)?)))
-        .await
-        .ok()
+/// Where a project comes from.
+pub(super) struct Origin {
+    /// Its repository or directory.
+    pub source: String,
+    fingerprint: String,
 }
 
-pub(super) fn label(spec: &mut AgentSpec, source: &str) {
-    let pairs = [(SOURCE_LABEL, source)].into_iter().chain(spec.labels.iter());
+pub(super) async fn of(services: &Services) -> Option<Origin> {
+    let directory = services.directory.clone()?;
+    let origin = blocking(move || {
+        let location = Location::of(&directory, None)?;
+        Ok(Origin {
+            source: git::source(&location),
+            fingerprint: fingerprint::of(&location),
+        })
+    });
+    origin.await.ok()
+}
+
+pub(super) fn label(spec: &mut AgentSpec, origin: &Origin) {
+    let own = [
+        (SOURCE_LABEL, origin.source.as_str()),
+        (FINGERPRINT_LABEL, origin.fingerprint.as_str()),
+    ];
+    let pairs = own.into_iter().chain(spec.labels.iter());
     let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
     if let Ok(labels) = Labels::new(pairs.collect()) {
         spec.labels = labels;
@@ -35,28 +50,14 @@ pub(super) fn label(spec: &mut AgentSpec, source: &str) {
 fn without_source(spec: &Value) -> Value {
     let mut spec = spec.clone();
     spec["labels"][SOURCE_LABEL] = Value::Null;
+    spec["labels"][FINGERPRINT_LABEL] = Value::Null;
     spec
 }
 
-/// Undoes a change of nothing but a service's source. Returns a warning if the service replaces that of another source.
-fn reconcile(current: &Value, wanted: &mut Value) -> Option<String> {
-    wanted["labels"].get(PROJECT_LABEL)?;
-    if without_source(current) == without_source(wanted) {
+/// Undoes a change of nothing but a service's origin.
+pub(super) fn reconcile(current: &Value, wanted: &mut Value) {
+    if wanted["labels"].get(PROJECT_LABEL).is_some() && without_source(current) == without_source(wanted) {
         wanted.clone_from(current);
-    }
-    let (name, source) = (
-        current["name"].as_str()?,
-        current["labels"][SOURCE_LABEL].as_str()?,
-    );
-    (wanted["labels"][SOURCE_LABEL].as_str()? != source).then(|| {
-        format!("this replaces agent {name} of another project, {source}; pass --project-name to keep both")
-    })
-}
-
-/// Like [`reconcile`], and prints its warning.
-pub(super) fn reconcile_and_warn(current: &Value, wanted: &mut Value) {
-    if let Some(warning) = reconcile(current, wanted) {
-        eprintln!("warning: {}", escaped(&warning));
     }
 }
 
@@ -97,17 +98,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_source_matters_only_for_a_changed_service() {
+    fn another_source_alone_is_no_change() {
         let service = |source: Option<&str>, image: &str| json!({"name": "app-web", "image": image, "labels": {PROJECT_LABEL: "app", SOURCE_LABEL: source}});
-        for (source, image, warns) in [
-            (None, "old", false),
-            (None, "new", false),
-            (Some("blog/app"), "old", false),
-            (Some("blog/app"), "new", true),
-            (Some("shop/app"), "new", false),
+        for (source, image) in [
+            (None, "old"),
+            (None, "new"),
+            (Some("blog/app"), "old"),
+            (Some("blog/app"), "new"),
         ] {
             let (current, mut wanted) = (service(source, "old"), service(Some("shop/app"), image));
-            assert_eq!(reconcile(&current, &mut wanted).is_some(), warns);
+            reconcile(&current, &mut wanted);
             assert_eq!(current == wanted, image == "old");
         }
     }

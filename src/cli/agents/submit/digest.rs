@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
+use super::permission::Permission;
 use crate::{
-    client::{AgentAction, Client, ClientError, Condition},
+    client::{AgentAction, Client, ClientError, Condition, types::Danger},
     model::text::escaped,
 };
 
@@ -18,8 +19,13 @@ pub(super) async fn resolve(
     if image.is_null() || *image != current["image"] || !wanted["image_digest"].is_null() {
         return Ok(());
     }
-    let tried = client.try_change_agent(name, AgentAction::UpdateJson(wanted), Condition::Any);
-    let resolved = match tried.await {
+    // The review reports the dangers.
+    let permission = Danger::ALL
+        .iter()
+        .fold(Permission::default(), |all, danger| all.with(*danger, true));
+    let update = AgentAction::UpdateJson(wanted);
+    let request = async |client: &Client| client.try_change_agent(name, update, Condition::Any).await;
+    let resolved = match permission.send(client, request).await {
         Ok(tried) => {
             if let Some(warning) = &tried.warning {
                 eprintln!("warning: {}", escaped(warning));

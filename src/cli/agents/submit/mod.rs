@@ -3,25 +3,27 @@
 //! There are three steps, so that a command with several agents can review all of them before it changes one:
 //!
 //! 1. [`Submission::prepare`] reads the agent, and derives the spec to send from a [`Source`].
-//! 2. [`Submission::review`] compares the two specs, and warns, asks or fails. All checks of a change belong there.
+//! 2. [`Submission::review`] fails if the change is dangerous, and the command line does not allow that.
 //! 3. [`Approved::submit`] writes the spec. Only a review returns an [`Approved`], so no command can skip it.
 
 mod digest;
+pub(crate) mod permission;
 mod project;
 mod record;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use self::permission::Permission;
 use super::{
-    data_loss::{DiscardArgs, Invocation, warn_of_separate_files},
+    data_loss::{self, Replacement},
     goal::Goal,
 };
 use crate::{
     CliError,
     client::{
         AgentAction, Client, ClientError, Condition,
-        types::{AgentView, Created, DryRun},
+        types::{AgentView, Created, Danger, DryRun},
     },
     containers::container::condition,
     model::{
@@ -236,54 +238,77 @@ impl Submission {
     }
 
     /// Asks the managers what the change would lead to. It changes nothing, and so needs no review.
-    pub(crate) async fn dry_run(&self, client: &Client) -> Result<DryRun, ClientError> {
+    pub(crate) async fn dry_run(
+        &self,
+        client: &Client,
+        permission: &Permission,
+    ) -> Result<DryRun, ClientError> {
         if self.current.is_none() {
             return client.try_deploy_agent(&self.spec).await;
         }
         let update = AgentAction::UpdateJson(&self.wanted);
-        client
-            .try_change_agent(self.source.name(), update, condition(self.if_version))
-            .await
+        let (name, condition) = (self.source.name(), condition(self.if_version));
+        let request = async |client: &Client| client.try_change_agent(name, update, condition).await;
+        permission.send(client, request).await
     }
 
-    /// Warns, asks a terminal or fails if the change may be a mistake.
+    /// Fails if the managers would refuse the change as dangerous.
+    pub(crate) async fn judge(&self, client: &Client, permission: &Permission) -> Result<(), ClientError> {
+        if self.current.is_none() || !self.is_change() {
+            return Ok(());
+        }
+        match Box::pin(self.dry_run(client, permission)).await {
+            Err(error) if error.code() == Some("dangerous_change") || error.is_passing() => Err(error),
+            // The managers judge first, so another rejection hides no danger. It may be about a bundle that is not uploaded yet.
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the change is dangerous, or deletes files that are not kept. `copied_files` are those of [`Replacement::Update`].
     pub(crate) async fn review(
         self,
         client: &Client,
-        discard: DiscardArgs,
-        invocation: Invocation<'_>,
+        permission: &Permission,
+        copied_files: &[String],
     ) -> Result<Approved, CliError> {
         self.check_overrides()?;
-        match self.agent() {
-            None => warn_of_separate_files(&self.spec),
-            // A finished job has no running replica that could lose files.
-            Some(_) if matches!(self.source, Source::Job(_)) => {}
-            Some(agent) if self.is_change() => {
-                let next = self.known_spec();
-                Box::pin(discard.check(client, &agent.spec, next.as_ref(), invocation)).await?;
-            }
-            Some(_) => {}
+        self.judge(client, permission).await?;
+        if let Some(agent) = self
+            .agent()
+            .filter(|_| self.is_change() && !permission.allows(Danger::DiscardData))
+        {
+            let next = self.known_spec();
+            let next = next.as_ref();
+            Box::pin(data_loss::check(
+                client,
+                agent,
+                Replacement::Update { next, copied_files },
+            ))
+            .await?;
         }
-        Ok(Approved(self))
+        Ok(Approved(self, permission.clone()))
     }
 }
 
-/// A submission that has passed its review.
-pub(crate) struct Approved(Submission);
+/// A submission that has passed its review, with the dangers that it may have.
+pub(crate) struct Approved(Submission, Permission);
 
 impl Approved {
     /// Prepares a draft again once its bundles are uploaded. The release command may have changed its arguments since the review.
     pub(crate) async fn finish(self, client: &Client, draft: &Draft) -> Result<Self, CliError> {
         let finished = Submission::prepare(client, Source::of_draft(draft), self.0.if_version);
-        finished.await.map(Self)
+        Ok(Self(finished.await?, self.1))
     }
 
-    /// Creates or updates the agent. If a concurrent change intervenes, the spec is derived again, without a second review.
+    /// Creates or updates the agent. If a concurrent change intervenes, the spec is derived again, and the managers judge it again.
     pub(crate) async fn submit(self, client: &Client) -> Result<Submitted, CliError> {
-        let mut submission = self.0;
+        let Self(mut submission, permission) = self;
         let mut retries = 1..ATTEMPTS;
         loop {
-            match write(client, &submission).await {
+            let written = permission
+                .send(client, async |client: &Client| write(client, &submission).await)
+                .await;
+            match written {
                 Ok((outcome, revision)) => return Ok(Submitted::of(submission, outcome, revision)),
                 Err(error)
                     if error.status() == Some(412)

@@ -248,7 +248,7 @@ pub(super) fn agents_of(verb: &mut AgentCommand) -> &mut [String] {
         ) => std::slice::from_mut(name),
         AgentCommand::Logs(logs) => logs.name.as_mut_slice(),
         AgentCommand::Get(names) => names.all.as_mut_slice(),
-        AgentCommand::Restart(changes)
+        AgentCommand::Restart { changes, .. }
         | AgentCommand::Start(changes)
         | AgentCommand::Stop(changes)
         | AgentCommand::Pause(changes)

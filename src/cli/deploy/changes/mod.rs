@@ -1,6 +1,4 @@
-//! Shows how a deployment changes an existing agent, and asks before it replaces another project.
-//!
-//! Only a terminal is asked. A script gets the same text as a warning, and continues.
+//! Shows how a deployment changes an existing agent.
 
 pub(super) mod save;
 #[cfg(test)]
@@ -12,7 +10,9 @@ use serde_json::{Value, json};
 
 use crate::{
     model::{AgentSpec, text::escaped},
-    project::drafts::{DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL, release::own_command},
+    project::drafts::{
+        DEPLOYMENT_LABEL, FINGERPRINT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL, release::own_command,
+    },
 };
 
 /// The most characters of a value that are shown.
@@ -23,8 +23,6 @@ const MAX_SHOWN: usize = 200;
 pub(super) struct Changes {
     /// One line for each changed field.
     pub lines: Vec<String>,
-    /// The source of the agent, if that is another project.
-    pub other_source: Option<String>,
 }
 
 /// A spec without what every deployment changes, and with its command line as one field.
@@ -38,6 +36,7 @@ fn comparable(spec: &AgentSpec) -> Value {
     whole["last_deploy"] = Value::Null;
     whole["keep_files"] = json!(spec.kept_files());
     whole["labels"][SOURCE_LABEL] = Value::Null;
+    whole["labels"][FINGERPRINT_LABEL] = Value::Null;
     whole["labels"][DEPLOYMENT_LABEL] = Value::Null;
     whole["labels"][RELEASE_INPUT_LABEL] = Value::Null;
     whole
@@ -67,15 +66,6 @@ impl Changes {
         let bare = serde_json::from_value::<AgentSpec>(bare);
         let defaults = bare.map_or(Value::Null, |bare| comparable(&bare));
         changes.compare("", &comparable(old), &comparable(new), &defaults);
-        let code = |spec: &AgentSpec| {
-            (
-                spec.bundles.as_ref().map(|bundles| bundles.code),
-                spec.image_upload.is_some(),
-            )
-        };
-        let source = old.labels.get(SOURCE_LABEL);
-        let is_other = source != new.labels.get(SOURCE_LABEL) && code(old) != code(new);
-        changes.other_source = source.filter(|_| is_other).map(str::to_owned);
         changes
     }
 
@@ -104,20 +94,13 @@ impl Changes {
         });
     }
 
-    /// Prints the changes, and a warning for each that may be a mistake. Returns whether there was a warning.
-    pub fn report(&self, name: &str) -> bool {
+    /// Prints the changes.
+    pub fn report(&self, name: &str) {
         if !self.lines.is_empty() {
             eprintln!("changes to agent {name}:");
             self.lines
                 .iter()
                 .for_each(|line| eprintln!("  {}", escaped(line)));
         }
-        if let Some(source) = &self.other_source {
-            eprintln!(
-                "warning: this replaces agent {name} of another project, {}; pass --name to keep both",
-                escaped(source)
-            );
-        }
-        self.other_source.is_some()
     }
 }

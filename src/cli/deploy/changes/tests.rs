@@ -24,21 +24,6 @@ fn the_values_of_variables_are_not_shown() {
 }
 
 #[test]
-fn another_source_matters_only_with_other_code() {
-    let from = |source: Option<&str>, code: &str| json!({"labels": {SOURCE_LABEL: source}, "bundles": {"code": code.repeat(64)}});
-    let other = |old, code| between(&from(old, "a"), &from(Some("chat"), code)).other_source;
-    assert_eq!(other(Some("billing"), "b").as_deref(), Some("billing"));
-    assert_eq!(
-        [
-            other(Some("billing"), "a"),
-            other(Some("chat"), "b"),
-            other(None, "b")
-        ],
-        [None, None, None]
-    );
-}
-
-#[test]
 fn saving_keeps_comments_and_merges_settings() {
     let text = "# Shop\nenv = { A = '1' }\ncommand = 'sh a.sh'\n\n# Built here\n[build]\ncommand = 'make'\n";
     let flags = [

@@ -1,6 +1,7 @@
 //! A project: its directory or script, and what `quorate.toml` or `[tool.quorate]` says about it.
 
 pub(crate) mod files;
+pub(crate) mod fingerprint;
 pub(crate) mod git;
 pub(crate) mod recipe;
 

@@ -15,13 +15,11 @@ use super::{
     python::Dependencies,
     spec::{Fields, overrides::Inputs},
 };
+pub(crate) use crate::client::types::{FINGERPRINT_LABEL, SOURCE_LABEL};
 use crate::{
     model::{AgentSpec, Injection, Name},
     terminal::error::CliError,
 };
-
-/// The label that names the repository or the directory that an agent was deployed from.
-pub(crate) const SOURCE_LABEL: &str = "quorate.source";
 
 /// The label that agents share if they are deployed together. Its value is the name of the first one.
 pub(crate) const DEPLOYMENT_LABEL: &str = "quorate.deployment";

@@ -16,7 +16,7 @@ use super::merge;
 use crate::{
     model::{AgentSpec, UPLOAD_REGISTRY},
     prefix::spec::INPUT_PREFIX,
-    project::drafts::{DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL},
+    project::drafts::{DEPLOYMENT_LABEL, FINGERPRINT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL},
 };
 
 /// Values by key. Null stands for a setting that is removed.
@@ -107,7 +107,13 @@ fn without_nulls(value: &Value) -> Value {
 
 fn is_generated(key: &str, value: &Value) -> bool {
     match key.split_once('.') {
-        Some(("labels", label)) => [SOURCE_LABEL, DEPLOYMENT_LABEL, RELEASE_INPUT_LABEL].contains(&label),
+        Some(("labels", label)) => [
+            SOURCE_LABEL,
+            FINGERPRINT_LABEL,
+            DEPLOYMENT_LABEL,
+            RELEASE_INPUT_LABEL,
+        ]
+        .contains(&label),
         Some(("env", name)) => name == INPUT_PREFIX,
         // These two are placeholders in a project that is built from its Dockerfile.
         None if key == "image" => value

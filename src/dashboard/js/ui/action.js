@@ -1,6 +1,6 @@
 // Actions: a button or a menu item that opens a form, shows the equivalent command line, and sends the request.
 
-import { ApiError, randomKey, send } from "../api/client.js";
+import { ApiError, randomKey, send, withQuery } from "../api/client.js";
 import { can } from "../api/session.js";
 import { h } from "../core/dom.js";
 import { closeDialog, dialogHeader, openDialog } from "./dialog.js";
@@ -42,6 +42,10 @@ class ActionDialog {
   /** @type {{request: string, key: string} | null} A request with an unknown outcome, whose retry must use the same key. */
   #unresolved = null;
   #confirmation = { typed: "" };
+  /** @type {{danger: string, flag: string, detail: string}[]} The dangers for which the manager has refused the change. */
+  #dangers = [];
+  /** @type {Values} Whether the user has allowed each of them. */
+  #allowed = {};
   #action;
   #values;
 
@@ -51,16 +55,26 @@ class ActionDialog {
     this.#values = initialValues(action.fields ?? []);
   }
 
+  #allowedDangers() {
+    return this.#dangers.filter(({ danger }) => this.#allowed[danger]);
+  }
+
   async #send() {
     const { request: describe, run } = this.#action;
     if (!describe) return run?.(this.#values);
-    const request = describe(this.#values);
+    const request = { ...describe(this.#values) };
+    const allow = this.#allowedDangers().map(({ danger }) => danger);
+    if (allow.length) request.path = withQuery(request.path, { allow: allow.join(",") });
     const text = JSON.stringify(request);
     const key = this.#unresolved?.request === text ? this.#unresolved.key : randomKey();
     try {
       return await send({ key, ...request });
     } catch (error) {
       if (error instanceof ApiError && error.unknown) this.#unresolved = { request: text, key };
+      if (error instanceof ApiError && error.code === "dangerous_change") {
+        this.#dangers = [...this.#allowedDangers(), ...error.problem.dangers];
+        throw new Error("Nothing was changed, because the change is dangerous. To go ahead, allow it above.");
+      }
       if (error instanceof ApiError && error.status === 412 && request.headers?.["If-None-Match"]) {
         throw new Error("An object with this name already exists. Choose another name, or edit that one.");
       }
@@ -97,6 +111,7 @@ class ActionDialog {
     }
     const hasInput = fields.length > 0 || Boolean(confirm);
     const isBlocked = Boolean(confirm) && this.#confirmation.typed !== confirm;
+    const flags = this.#allowedDangers().map(({ flag }) => flag);
     const submitProps = { class: danger ? "danger solid" : "primary", disabled: isBlocked, "aria-disabled": this.#isBusy };
     return h(
       "form",
@@ -107,8 +122,11 @@ class ActionDialog {
         description && h("div.muted", description),
         fields.map((definition) => field(definition, values)),
         this.#action.extra?.(values),
+        this.#dangers.map(({ danger: name, detail }) =>
+          field({ name, type: "checkbox", label: `Allow this: ${detail}` }, this.#allowed),
+        ),
         confirm && field({ name: "typed", label: `Type ${confirm} to confirm` }, this.#confirmation),
-        h("div.field", h("span.help", "Command line"), commandLine(this.#action.command(values))),
+        h("div.field", h("span.help", "Command line"), commandLine([this.#action.command(values), flags])),
         this.#error && notice("bad", reasonText(explain(this.#error))),
       ),
       h(

@@ -6,5 +6,6 @@ mod details;
 mod emergency;
 mod endings;
 pub(crate) mod jobs;
+mod judged;
 mod runs;
 pub(super) mod updates;

@@ -17,9 +17,13 @@ import { dryRunView } from "./dry-run.js";
 
 const MAX_REPLICAS = 1000;
 
+/** A preview shows a dangerous change too. Its dialog asks for the permission once the manager has refused it. */
+const ALL_DANGERS = "public,discard_data,replace,separate_files";
+
 /** @param {import("../../api/client.js").ApiRequest} request */
 export function asDryRun(request) {
-  return { ...request, path: withQuery(request.path, { dry_run: true }) };
+  const allow = request.path === "/agents" ? null : ALL_DANGERS;
+  return { ...request, path: withQuery(request.path, { dry_run: true, allow }) };
 }
 
 /**
@@ -95,7 +99,7 @@ export function remove({ name, desired }) {
       danger: true,
       confirm: name,
       title: `Delete ${name}`,
-      description: "Stops the agent, and deletes its history and checkpoints. Its waiting messages become dead letters.",
+      description: "Stops the agent, and deletes its history, checkpoints and kept files. Its waiting messages become dead letters.",
       command: () => ["agent", "rm", name],
       request: () => ({ method: "DELETE", path: path`/agents/${name}` }),
       done() {
