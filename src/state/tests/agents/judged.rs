@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::updates::World;
 use crate::{
-    command::{AgentEdit, IdempotencyKey},
+    command::{AgentEdit, ClusterCommand},
     model::{ExposeAuth, GatewayPolicy, RolloutState, TokenId},
     tests::*,
 };
