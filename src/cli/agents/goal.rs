@@ -121,6 +121,10 @@ impl Goal {
             spec.image_digest.clone_from(&agent.spec.image_digest);
             spec.image_upload.clone_from(&agent.spec.image_upload);
         }
+        // The managers complete a spec with defaults, which depend on their version.
+        if !spec.runs_as(&agent.spec) {
+            Arc::make_mut(spec).inherit_defaults(&agent.spec);
+        }
         if !spec.runs_as(&agent.spec) {
             return Err(overtaken(name, "updated again"));
         }
