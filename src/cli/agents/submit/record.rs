@@ -49,5 +49,5 @@ impl Submission {
 
 /// Whether a cluster may have refused a spec only because it cannot store a record before cluster version 5.
 pub(super) fn is_too_new(error: &ClientError) -> bool {
-    matches!(error.code(), Some("not_finalized" | "invalid_field"))
+    matches!(error.code(), Some("not_finalized" | "unknown_field"))
 }
