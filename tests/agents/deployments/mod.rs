@@ -1,6 +1,7 @@
 //! Outcomes of deployments, rollbacks waits and calls.
 
 mod bad_input;
+mod defaults;
 mod emergency;
 mod jobs;
 mod placement;

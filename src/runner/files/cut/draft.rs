@@ -90,6 +90,11 @@ impl Draft {
                 && self.tree.entries().all(|(path, _)| is_new(path))
     }
 
+    /// Whether the replica has written nothing, and has no bundle either.
+    pub(crate) fn is_bare(&self) -> bool {
+        self.withheld.as_ref().is_some_and(HashMap::is_empty)
+    }
+
     /// As [`Self::take_delta`], but the delta is empty, and the next one has the whole tree. The latest save must be empty.
     pub(crate) fn withhold(&mut self) -> io::Result<Delta> {
         let spool = mem::take(&mut self.spool);

@@ -145,7 +145,8 @@ impl Tracker {
     /// Whether a cut may find anything. This does not block, and reads no file.
     pub(crate) fn is_due(&mut self, shims: &Shims) -> bool {
         let (now, events) = (Instant::now(), self.scanner.watch.pending());
-        let has_run = !self.usage.is_current(&shims.all());
+        // Only a file can be written without an event, and its creation raises one. So `/proc` is not read for a replica without files.
+        let has_run = !self.scanner.draft.is_bare() && !self.usage.is_current(&shims.all());
         if !has_run {
             self.inspected = now;
         }

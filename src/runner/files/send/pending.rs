@@ -68,12 +68,12 @@ impl Pending {
     }
 }
 
-/// Whether an entry is as the runner prepares it before the first start.
+/// Whether an entry is as the runner prepares it before the first start. Its umask makes directories private.
 fn is_prepared(scope: &Scope, path: &Path, entry: &Entry) -> bool {
     let Entry::Directory { mode, .. } = entry else {
         return index::is_saved_at(path);
     };
     let is_top = |inner: &Path| ["", CODE, HOME, REPLACED].map(Path::new).contains(&inner);
     path.strip_prefix(SAVED_FILES).is_ok_and(is_top)
-        || *mode == 0o755 && scope.original(path) == Some(&Original::Directory)
+        || *mode == 0o700 && scope.original(path) == Some(&Original::Directory)
 }
