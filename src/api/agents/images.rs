@@ -94,6 +94,16 @@ pub(super) async fn with_digest(
                 );
                 return Err(Problem::new(Code::Busy, why));
             }
+            // Here the image is the program, so success would claim a deploy that has not happened. With uploaded code it is only the
+            // runtime, and Compose does not look for a newer image of a service either.
+            if previous.is_some() && spec.bundles.is_none() && spec.container.is_none() {
+                let why = format!(
+                    "no engine could look up the tag `{image}`, so it is unknown whether agent `{0}` runs its newest image; nothing \
+                     was changed: check the engines and the registry, or keep the current image with `quorate agent update {0}`",
+                    spec.name
+                );
+                return Err(Problem::new(Code::Busy, why));
+            }
             tracing::warn!(agent = %spec.name, image, "no engine resolved the tag, so the agent keeps its digest");
             warning = Some(format!(
                 "agent `{}` keeps its current image, because no engine could look up the tag `{image}`; if the tag has moved, \

@@ -136,8 +136,9 @@ async fn a_private_registry_gets_its_login_and_its_images_are_removed_again() {
     // Without the registry, a deploy must not look as if it had the newest image.
     registry.kill().await.unwrap();
     let output = stage.fed("apply -f -", spec.to_string().as_bytes()).await;
-    let is_reported = String::from_utf8_lossy(&output.stderr).contains("keeps its current image");
-    assert!(output.status.success() && is_reported, "{output:?}");
+    let is_reported = String::from_utf8_lossy(&output.stderr).contains("could look up the tag");
+    assert!(output.status.code() == Some(4) && is_reported, "{output:?}");
+    stage.ok("agent update web --label tier=web").await;
     let update = format!("agent update web --set image_digest=sha256:{}", "0".repeat(64));
     stage.fails(&update, 4, "cannot verify").await;
 

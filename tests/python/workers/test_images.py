@@ -136,9 +136,10 @@ class Registries(ImageTest):
         self.assertIn(self.digest(), new)
 
         self.kill("registry")
-        warning = self.deploy()
+        refused = self.attempt("agent", "deploy", "--name", "app", "--image", self.tag)
+        self.assertEqual(refused.returncode, 4, refused.stderr)
+        self.assertIn("could look up the tag", refused.stderr)
         self.assertIn(self.digest(), new)
-        self.assertIn("keeps its current image", warning)
         self.assertEqual(len(self.marks()), 1)
         self.remove_agent()
         docker("inspect", old, new, self.tag)

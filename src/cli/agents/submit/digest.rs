@@ -19,6 +19,7 @@ pub(super) async fn resolve(
     if image.is_null() || *image != current["image"] || !wanted["image_digest"].is_null() {
         return Ok(());
     }
+    let is_only_an_image = wanted["bundles"].is_null() && wanted["container"].is_null();
     // The review reports the dangers.
     let permission = Danger::ALL
         .iter()
@@ -33,6 +34,8 @@ pub(super) async fn resolve(
             tried.agent.map(|agent| json!(agent.spec))
         }
         Err(error) if error.is_passing() => return Err(error),
+        // Keeping the current digest would hide that the tag could not be looked up.
+        Err(error) if error.code() == Some("busy") && is_only_an_image => return Err(error),
         // A viewer may compare specs, but may not try them. Any other rejection is reported by the change itself.
         Err(_) => None,
     };
