@@ -354,7 +354,7 @@ impl SpecFlags for SpecArgs {
     }
 }
 
-fn require_set(path: &Path, variables: &mut Variables) -> Result<(), CliError> {
+pub(super) fn require_set(path: &Path, variables: &mut Variables) -> Result<(), CliError> {
     variables.require_set().map_err(|why| {
         CliError::usage(
             format!("{}: {why}", input::called(path)),

@@ -28,7 +28,7 @@ use super::{submit::permission::AllowArgs, wait};
 use crate::{
     CliError, Context,
     client::{Client, types::Danger},
-    model::{AgentSpec, MAX_CONFIG_BYTES, Name, text::escaped},
+    model::{AgentSpec, MAX_CONFIG_BYTES, Name},
     project::{
         compose::{self, Services, is_compose},
         spec::{
@@ -212,13 +212,7 @@ impl Files {
         let (mut variables, mut defaults) = (Variables::of_process(), Pairs::new());
         for path in self.env_file.iter().chain(&default) {
             env_file::read(path, Syntax::Interpolated, &mut variables, &mut defaults)?;
-            for name in variables.take_unset() {
-                let warning = format!(
-                    "{}: the variable {name} is not set, so an empty string is used",
-                    input::called(path)
-                );
-                eprintln!("warning: {}", escaped(&warning));
-            }
+            super::spec::require_set(path, &mut variables)?;
         }
         variables.add_defaults(defaults);
         Ok(variables)

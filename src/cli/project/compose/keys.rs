@@ -252,7 +252,7 @@ impl<'a> Keys<'a> {
     }
 
     /// The same for a single value. It is parsed from its text, because a variable turns a number into a string. An empty string,
-    /// which an unset variable leaves, counts as absent.
+    /// as from `${NAME:-}`, counts as absent.
     pub fn parse<T>(
         &mut self,
         key: &'static str,

@@ -233,11 +233,9 @@ impl ComposeOptions {
                 translated.extend(fields.map(|fields| (name, fields)));
             }
         }
-        for name in variables.take_unset() {
-            let line = format!(
-                "the variable {name} is not set, so an empty string is used; set it, or write `$$` for a literal `$`"
-            );
-            report.findings.push((Severity::Warning, line));
+        // Compose uses an empty string. From a checkout without `.env`, that would erase a running service's password.
+        if let Err(why) = variables.require_set() {
+            report.findings.push((Severity::Unsupported, why));
         }
         if translated.is_empty() {
             let line = "services: there is none to apply; define one, or select one with --profile";

@@ -119,7 +119,7 @@ fn each_spelling_of_a_setting_is_understood() {
             json!({"A": "b=c", "TAG": "3"}),
         ),
         (
-            "user: $NOBODY, privileged: false, volumes: []",
+            "user: '${NOBODY:-}', privileged: false, volumes: []",
             "/user",
             Value::Null,
         ),
@@ -201,6 +201,14 @@ fn every_key_that_is_not_honoured_is_named() {
     );
     args.ignore_unsupported = true;
     assert_eq!(agents(&args, directory, &[text]).unwrap().len(), 2);
+}
+
+#[test]
+fn an_unset_variable_does_not_erase_a_password() {
+    let error = service("environment: {PASSWORD: $ABSENT}").unwrap_err();
+    assert!(error.contains("no value for $ABSENT"), "{error}");
+    let optional = service("environment: {PASSWORD: '${ABSENT:-}'}").unwrap();
+    assert_eq!(optional["env"]["PASSWORD"], "");
 }
 
 #[test]

@@ -60,14 +60,9 @@ impl Variables {
         self.values = defaults;
     }
 
-    /// The variables that were missing since the last call.
-    pub fn take_unset(&mut self) -> BTreeSet<String> {
-        mem::take(&mut self.unset)
-    }
-
     /// Fails if a variable was missing since the last call.
     pub fn require_set(&mut self) -> Result<(), String> {
-        let unset = Vec::from_iter(self.take_unset());
+        let unset = Vec::from_iter(mem::take(&mut self.unset));
         let Some(first) = unset.first() else {
             return Ok(());
         };
