@@ -62,7 +62,7 @@ impl JobLedger {
 /// The spec of a job that works for `millis`, and whose first `failures` attempts fail.
 pub(crate) fn spec(files: &AgentFiles, name: &str, millis: u64, failures: u64) -> Value {
     json!({
-        "name": name, "kind": "job", "restart": "never", "command": files.program, "files": {"keep": false},
+        "name": name, "kind": "job", "command": files.program, "files": {"keep": false},
         "args": ["job", files.lives, millis.to_string(), failures.to_string()],
     })
 }

@@ -413,8 +413,9 @@ impl Trial {
         let after = plan::dry_run_in(&self.view.state, &self.view.scope, command, id)?;
         let agent = after.agent(id);
         let live = after.placements_of(id).filter(|one| !one.is_terminal());
-        let stopped =
-            live.filter(|one| !after.shall_run(one) || agent.is_some_and(|agent| agent.is_outdated(one)));
+        let stopped = live.filter(|one| {
+            !after.shall_run(one) || agent.is_some_and(|agent| after.is_superseded(agent, one))
+        });
         Ok(self.view.json(&DryRun {
             agent: agent.map(|agent| agent.whole_view(&after)),
             stops: stopped.count(),

@@ -21,12 +21,20 @@ struct SafeDefault {
     inherit: fn(&mut AgentSpec, &AgentSpec),
 }
 
-const DEFAULTS: &[SafeDefault] = &[SafeDefault {
-    since: Versions::FLOOR,
-    flag: "--keep-files",
-    add: keep_files,
-    inherit: AgentSpec::inherit_files,
-}];
+const DEFAULTS: &[SafeDefault] = &[
+    SafeDefault {
+        since: Versions::FLOOR,
+        flag: "--keep-files",
+        add: keep_files,
+        inherit: AgentSpec::inherit_files,
+    },
+    SafeDefault {
+        since: Versions::FLOOR,
+        flag: "--at-most-once",
+        add: AgentSpec::add_at_most_once,
+        inherit: AgentSpec::inherit_at_most_once,
+    },
+];
 
 fn keep_files(spec: &mut AgentSpec) {
     // Only one of two overlapping copies would be saved, and a standby starts before its files could be restored.

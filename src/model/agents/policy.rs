@@ -40,12 +40,12 @@ pub enum Strategy {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartPolicy {
-    /// Restart the process, with increasing delays. For a job, this is the same as `never`.
+    /// Restart the process, with increasing delays. A job that exits is not restarted.
     #[default]
     Always,
     /// Restart the process unless it exited with code 0.
     OnFailure,
-    /// Do not restart the process.
+    /// Do not restart the process. A job also becomes `at_most_once`.
     Never,
 }
 

@@ -208,8 +208,8 @@ pub struct AgentSpec {
     /// `checkpoint` without `directory`. An update or a rollback that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Box<FilesPolicy>>,
-    /// Starts each replica of a job at most once per run. If it is interrupted, it fails with an unknown outcome. By default an
-    /// interrupted job starts again.
+    /// Starts each replica of a job at most once per run. If it is interrupted, it fails with an unknown outcome. It is set for a
+    /// job with `restart = never`. Any other interrupted job starts again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
     /// Holds each response, message, acknowledgement and job result until the files that were written before it are saved. The

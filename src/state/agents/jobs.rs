@@ -1,4 +1,4 @@
-//! Counts the attempts of jobs, settles the outcome of interrupted ones, and makes drains wait for those that are running.
+//! Counts the attempts of jobs, settles the outcome of interrupted ones, and keeps drains and updates from interrupting them.
 //!
 //! An attempt is counted before its process starts: when the replica gets an epoch, or when its runner reports a restart.
 //! `Replica::attempts` is therefore an upper bound. It is reset for each run, so a placement whose replica has no attempts belongs to
@@ -11,7 +11,7 @@ use crate::{
     cluster::quota::bounded,
     command::Rejection,
     model::{
-        Agent, AgentSpec, AgentState, ContainerId, ContainerState, Desired, OnDeadline, Placement,
+        Agent, AgentId, AgentSpec, AgentState, ContainerId, ContainerState, Desired, OnDeadline, Placement,
         PlacementRole, Replica, ReplicaId, Timestamp, session::PlacementReport,
     },
 };
@@ -96,7 +96,7 @@ impl State {
         // After a pause, a preemption or an update, the job is expected to start again.
         let is_drained = || {
             let is_wanted =
-                |agent: &Arc<Agent>| agent.desired == Desired::Running && !agent.is_outdated(known);
+                |agent: &Arc<Agent>| agent.desired == Desired::Running && !self.is_superseded(agent, known);
             self.container(known.container)
                 .is_some_and(|one| one.drain.is_some())
                 && self.agents.get(&known.replica.agent).is_some_and(is_wanted)
@@ -114,10 +114,9 @@ impl State {
             return false;
         };
         let is_current = || {
+            let spec = agent.spec_of(report.generation);
             report.epoch >= agent.restarted
-                && agent
-                    .spec_of(report.generation)
-                    .is_some_and(|spec| spec.runs_as(&agent.spec))
+                && (self.defers_updates(agent) || spec.is_some_and(|spec| spec.runs_as(&agent.spec)))
         };
         replica.previous == Some((report.placement, container))
             && replica.epoch == report.epoch
@@ -168,12 +167,81 @@ impl State {
             false => spec.drain_seconds.map(u64::from),
         };
         let waited = now.since(drain.started_at.unwrap_or_default()).as_secs();
-        let cannot_start = placement.state == AgentState::Starting
-            && spec.inputs().any(|(key, _)| self.input_version(&key).is_none());
+        let cannot_start = self.lacks_input(placement, spec);
         // A job that keeps failing would hold the drain for ever, and its next attempt may as well start elsewhere.
         let has_retried =
             placement.restarts > 0 && drain.started_at.is_some_and(|at| replica.restarted_at > at);
         !placement.is_terminal() && !has_retried && !cannot_start && limit.is_none_or(|limit| waited < limit)
+    }
+
+    fn lacks_input(&self, placement: &Placement, spec: &AgentSpec) -> bool {
+        placement.state == AgentState::Starting
+            && spec.inputs().any(|(key, _)| self.input_version(&key).is_none())
+    }
+
+    /// Whether a placement is known to have no process, because it lacks an input or waits to be retried.
+    fn is_stuck(&self, placement: &Placement) -> bool {
+        let awaits_retry = placement.state == AgentState::Starting && placement.details.last_exit.is_some();
+        let spec = self.spec_of(placement);
+        awaits_retry || spec.is_some_and(|spec| self.lacks_input(placement, spec))
+    }
+
+    /// The placements of an agent that have neither ended nor been told to stop.
+    fn live_attempts(&self, id: AgentId) -> impl Iterator<Item = &Arc<Placement>> {
+        self.placements_of(id)
+            .filter(|one| one.role == PlacementRole::Active && self.shall_run(one) && !one.is_terminal())
+    }
+
+    /// Whether a job may have a process. One that was only assigned counts, because its report may be on its way.
+    fn is_working(&self, agent: &Agent) -> bool {
+        agent.spec.is_job() && self.live_attempts(agent.id).any(|one| !self.is_stuck(one))
+    }
+
+    /// Whether an update leaves the current run of an agent alone.
+    fn defers_updates(&self, agent: &Agent) -> bool {
+        self.is_v5() && agent.runs.is_some()
+    }
+
+    /// Whether an update or a restart has replaced a placement, so that its result no longer counts.
+    pub fn is_superseded(&self, agent: &Agent, placement: &Placement) -> bool {
+        if self.defers_updates(agent) {
+            placement.epoch < agent.restarted
+        } else {
+            agent.is_outdated(placement)
+        }
+    }
+
+    /// Whether the current run of a job continues with its earlier spec when the job gets this one.
+    pub(super) fn finishes_run(&self, known: &Agent, spec: &AgentSpec) -> bool {
+        let is_protected = if self.is_v5() {
+            known.runs.is_some() || self.is_working(known)
+        } else {
+            spec.at_most_once && known.spec.at_most_once
+        };
+        is_protected && spec.schedule.is_some() && !known.is_between_runs()
+    }
+
+    /// Rejects a change that would kill a job and start it from the beginning.
+    pub(super) fn check_not_working(&self, known: &Agent) -> Result<(), Rejection> {
+        if self.is_v5() && self.is_working(known) {
+            let name = &known.spec.name;
+            return Err(Rejection::Busy(format!(
+                "job `{name}` is running, and this change would start it from the beginning: wait until it has ended, \
+                 or run `quorate agent stop {name}` first"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Lets the replicas of a run that make no progress try again with the new spec, which may be the fix.
+    pub(super) fn replace_stuck_attempts(&mut self, id: AgentId, reason: &str) {
+        let is_replaced = |one: &&Arc<Placement>| {
+            self.is_v5() && self.is_stuck(one) && !self.starts_at_most_once(one.replica)
+        };
+        let stuck: Vec<_> = self.live_attempts(id).filter(is_replaced).cloned().collect();
+        for placement in &stuck {
+            self.stop_placement(placement, reason);
+        }
     }
 
     /// Rejects turning `at_most_once` on during an attempt, whose runner may be too old for it or about to restart it.

@@ -141,7 +141,9 @@ impl State {
             // Files are kept by default, which does not show that a program can resume its work.
             let can_resume = self.checkpoint(placement.replica).is_some()
                 && (spec.checkpoint.is_some() || !spec.keeps_files());
-            let loses_little = (spec.may_overlap() || can_resume) && !self.is_unsaved(placement);
+            // A job that cannot resume would repeat its work, even if two copies of it may overlap.
+            let is_replaceable = spec.may_overlap() && !(self.is_v5() && spec.is_job());
+            let loses_little = (is_replaceable || can_resume) && !self.is_unsaved(placement);
             self.granted_priority(spec) < self.granted_priority(to)
                 && (spec.preemptible || loses_little && !spec.at_most_once)
                 && self.may_interrupt(placement, self.preemption_time())

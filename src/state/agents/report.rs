@@ -122,7 +122,7 @@ impl State {
             let was_paused = placement.leaving && placement.details.resumed_while_stopping;
             placement.role == PlacementRole::Active
                 && (agent.desired == Desired::Paused || was_paused || placement.displaced.is_some() || moves)
-                && !agent.is_outdated(placement)
+                && !self.is_superseded(agent, placement)
         })
     }
 }

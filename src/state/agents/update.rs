@@ -94,6 +94,7 @@ impl State {
 
     /// Replaces the replicas together, and not in a rollout, whose failure would give the restored data to the newer code.
     fn roll_back_with_data(&mut self, known: &Agent, past: &PastSpec) -> Result<(), Rejection> {
+        self.check_not_working(known)?;
         let plan = self.plan_restore(known, past)?;
         self.check_volumes_restorable(known, &plan)?;
         self.roll_back(known, past)?;
@@ -135,14 +136,16 @@ impl State {
             self.check_bundles(&spec)?;
             self.check_state_dir(known, &spec)?;
         }
-        let finishes_run = spec.at_most_once
-            && known.spec.at_most_once
-            && spec.schedule.is_some()
-            && !known.is_between_runs();
+        let finishes_run = self.finishes_run(known, &spec);
+        if !same_process && !finishes_run {
+            self.check_not_working(known)?;
+        }
         self.set_spec(known, spec);
         if same_process {
             self.revive(known.id, |state| state == AgentState::CrashLoop);
-        } else if !finishes_run {
+        } else if finishes_run {
+            self.replace_stuck_attempts(known.id, reason);
+        } else {
             self.repeat_job(known.id);
             self.revive(known.id, |state| state.is_terminal() || state.is_unplaced());
             // A broken update must fail now, and not when the next message arrives.

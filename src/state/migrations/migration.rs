@@ -72,7 +72,7 @@ impl State {
             "the replica has exited or is being stopped"
         } else if self.placements_of_replica(replica).count() > 1 {
             "the replica's previous process is still stopping"
-        } else if agent.is_outdated(source) && cause != MigrationCause::Update {
+        } else if self.is_superseded(agent, source) && cause != MigrationCause::Update {
             "the replica is waiting to be replaced by a rollout"
         } else if host.is_none_or(|host| host.state != ContainerState::Ready) {
             "the replica's container is unresponsive"

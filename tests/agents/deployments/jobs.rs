@@ -357,8 +357,8 @@ async fn an_expired_lease_is_a_counted_attempt_or_an_unknown_outcome() {
             "at_most_once",
         )
         .await;
-    start_job(&stage, "plain", "--restart never", "echo $$ > $F.pid; ").await;
-    start_job(&stage, "once", "--at-most-once", "echo $$ > $F.pid; ").await;
+    start_job(&stage, "plain", "", "echo $$ > $F.pid; ").await;
+    start_job(&stage, "once", "--restart never", "echo $$ > $F.pid; ").await;
     (0..3).for_each(|at| stage.cluster.signal(at, Signal::SIGSTOP));
     for file in ["plain.pid", "once.pid"] {
         let pid = std::fs::read_to_string(stage.cluster.dir.path().join(file)).unwrap();
@@ -375,4 +375,31 @@ async fn an_expired_lease_is_a_counted_attempt_or_an_unknown_outcome() {
     assert_eq!(outcome(&stage, "once").await, (None, 1, true));
     has_done(&stage, "plain", "start start end").await;
     has_done(&stage, "once", "start").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_run_outlasts_an_update_a_new_secret_and_a_rollback() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let file = stage.cluster.dir.path().join("nightly");
+    let script = "echo start$V$KEY >> $F.runs; until [ -e $F.go ]; do sleep 0.2; done; echo end >> $F.runs";
+    let fields = json!({
+        "kind": "job", "schedule": {"cron": "0 3 29 2 *"}, "env": {"F": file, "V": "1"},
+        "secrets": [{"name": "key", "env": "KEY"}],
+    });
+    assert!(stage.fed("secret put key", b"a").await.status.success());
+    stage.deploy("nightly", script, fields).await;
+    stage.ok("agent start nightly").await;
+    has_done(&stage, "nightly", "start1a").await;
+    stage.ok("agent update nightly --env V=2 --wait").await;
+    stage.ok("agent update nightly --env V=3 --wait").await;
+    stage.ok("agent rollback nightly --to 2 --wait").await;
+    assert!(stage.fed("secret put key", b"b").await.status.success());
+    assert_eq!(
+        stage.client.agent("nightly").await.unwrap().state,
+        AgentState::Running
+    );
+    let_end(&stage, "nightly");
+    assert_eq!(outcome(&stage, "nightly").await, (Some(0), 1, false));
+    stage.ok("agent start nightly --wait").await;
+    has_done(&stage, "nightly", "start1a end start2b end").await;
 }

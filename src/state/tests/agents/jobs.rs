@@ -227,3 +227,113 @@ fn attempts_are_counted_from_the_finalization_on() {
         assert_eq!(status(&bench).1, 1);
     }
 }
+
+fn finalized(mut bench: StateFixture) -> StateFixture {
+    let finalize = ClusterCommand::Finalize { version: 5 };
+    bench.apply(Command::Cluster(finalize)).unwrap();
+    bench
+}
+
+/// An update that needs a new process.
+fn new_arguments(bench: &StateFixture) -> Command {
+    let mut spec = (*bench.state.agent(AgentId(1)).unwrap().spec).clone();
+    spec.args.push("new".into());
+    changing(1, AgentEdit::Update(spec.into()))
+}
+
+fn generation(bench: &StateFixture) -> u64 {
+    bench.state.active(replica(1)).unwrap().generation
+}
+
+#[test]
+fn a_scheduled_run_finishes_once_and_an_update_applies_to_the_next() {
+    let mut old = scheduled(false);
+    old.apply(new_arguments(&old)).unwrap();
+    assert_eq!(status(&old).0, AgentState::Stopping, "version 4 restarts it");
+
+    let mut bench = finalized(scheduled(false));
+    let rollback = changing(1, AgentEdit::Rollback(Some(2)));
+    bench.apply(new_arguments(&bench)).unwrap();
+    bench.apply(new_arguments(&bench)).unwrap();
+    bench.apply(rollback).unwrap();
+    bench.runners_report();
+    assert_eq!(status(&bench), (AgentState::Running, 1, false));
+    assert_eq!(generation(&bench), 1);
+    bench.say(1, 1, success(&bench)).unwrap();
+    assert!(!bench.place(1, 2));
+    bench.desire(1, Desired::Running).unwrap();
+    assert!(bench.place(1, 2));
+    assert_eq!(generation(&bench), 4);
+    assert_eq!(
+        history(&bench),
+        [(RunResult::Succeeded, 1), (RunResult::Running, 1)]
+    );
+}
+
+#[test]
+fn the_result_of_a_run_that_outlived_an_update_still_counts() {
+    let interruptions: [fn(&mut StateFixture); 2] =
+        [lose, |bench| assert!(bench.desire(1, Desired::Paused).is_ok())];
+    for interrupt in interruptions {
+        let mut bench = finalized(scheduled(false));
+        let result = success(&bench);
+        bench.apply(new_arguments(&bench)).unwrap();
+        interrupt(&mut bench);
+        bench.say(1, 1, result).unwrap();
+        assert_eq!(history(&bench), [(RunResult::Succeeded, 1)]);
+    }
+}
+
+#[test]
+fn a_run_that_outlived_an_update_can_leave_a_drained_container() {
+    let mut bench = finalized(scheduled(false));
+    bench.apply(new_arguments(&bench)).unwrap();
+    bench.apply(bench.moving(replica(1), 2)).unwrap();
+    (0..4).for_each(|_| bench.runners_report());
+    assert_eq!(bench.state.active(replica(1)).unwrap().container, ContainerId(2));
+}
+
+#[test]
+fn a_running_job_without_a_schedule_refuses_a_change_of_its_process() {
+    let mut bench = finalized(running(json!({})));
+    let update = new_arguments(&bench);
+    let refusal = bench.apply(update.clone()).unwrap_err().to_string();
+    assert!(refusal.contains("job `a1` is running"), "{refusal}");
+    assert_eq!(status(&bench), (AgentState::Running, 1, false));
+    bench.apply(changing(1, AgentEdit::Scale(2))).unwrap();
+    bench.say(1, 1, success(&bench)).unwrap();
+    bench.apply(update).unwrap();
+    assert!(bench.place(1, 2));
+}
+
+#[test]
+fn an_update_replaces_a_job_that_waits_to_be_retried() {
+    for schedule in [json!(null), json!({"cron": "0 * * * *"})] {
+        let mut bench = finalized(running(json!({"restart": "on_failure", "schedule": schedule})));
+        let mut report = bench.seen(1, AgentState::Starting);
+        report.restarts = 1;
+        report.details.last_exit = Some(3);
+        bench.say(1, 1, report).unwrap();
+        bench.apply(new_arguments(&bench)).unwrap();
+        bench.runners_report();
+        assert!(bench.place(1, 2));
+        assert_eq!(generation(&bench), 2);
+    }
+}
+
+#[test]
+fn a_job_that_cannot_resume_is_preempted_only_if_it_allows_that() {
+    let urgent = AgentSpec {
+        priority: 100,
+        ..crate::fixture::spec("urgent")
+    };
+    let yields = |bench: &StateFixture| {
+        bench
+            .state
+            .yields(bench.state.active(replica(1)).unwrap(), &urgent)
+    };
+    let overlapping = running(json!({"on_disconnect": "at_least_once"}));
+    assert!(yields(&overlapping));
+    assert!(!yields(&finalized(overlapping)));
+    assert!(yields(&finalized(running(json!({"preemptible": true})))));
+}
