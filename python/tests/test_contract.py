@@ -93,7 +93,7 @@ class Contract(Base):
 
     def test_a_message_keeps_its_fields_and_is_deduplicated(self) -> None:
         to, inbox = self.inbox()
-        first, again = (self.client.send(to, n, id=to, key="k", headers={"a": "b"}, priority="high") for n in (1, 2))
+        first, again = (self.client.send(to, 1, id=to, key="k", headers={"a": "b"}, priority="high") for _ in range(2))
         self.assertEqual((first.repeated, first.recipients, again.repeated, again.number), (False, 1, True, first.number))
         [got] = inbox.receive(10)
         self.assertEqual((got.number, got.id, got.sender, got.to, got.kind), (first.number, to, "operator:admin", to, "message"))

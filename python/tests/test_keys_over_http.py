@@ -202,6 +202,8 @@ class Real(Contract, unittest.TestCase):
         first = self.web.call("POST", path, steps)
         again = self.web.call("POST", path, steps, {"Idempotency-Key": first.headers["Quorate-Request"]})
         self.assertEqual((first.headers.get_content_type(), first.json(), again.json()), ("application/json", 1, 1))
+        reused = self.web.call("POST", path, [["add", 2]], {"Idempotency-Key": first.headers["Quorate-Request"]})
+        self.assertEqual((reused.status, reused.json()["code"]), (422, "idempotency_key_reused"))
         self.assertEqual([self.web.call("POST", path, one).status for one in ([], [["refuse"]])], [204, 422])
         self.assertEqual([self.web.call(method, path).status for method in ("HEAD", "GET", "PUT")], [200, 200, 405])
 

@@ -72,6 +72,7 @@ fn code_of(kind: HubErrorKind) -> Code {
         HubErrorKind::Failed => Code::RequestFailed,
         HubErrorKind::Cancelled => Code::RequestCancelled,
         HubErrorKind::Finished => Code::RequestFinished,
+        HubErrorKind::IdReused => Code::IdempotencyKeyReused,
     }
 }
 

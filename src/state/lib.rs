@@ -149,6 +149,8 @@ pub struct State {
     mailboxes: OrdMap<MailboxId, Arc<Mailbox>>,
     dead_letters: OrdMap<u64, Arc<DeadLetter>>,
     sent: OrdMap<Sender, Arc<RecentMessageIds>>,
+    /// The checksums of some messages in `sent`, by their sender and number. Empty before cluster version 5.
+    sent_checksums: OrdMap<(Sender, u64), u32>,
     /// What runners were refused. It is kept apart, so that they can't push out what people have done.
     refusals: Audit,
     /// Letters of deleted and purged mailboxes, in the order in which they are disposed of.
@@ -227,6 +229,7 @@ const PARTS: &[Part] = &[
     part!(mailboxes, table "mailboxes", Message),
     part!(dead_letters, table "dead-letters", Mailbox),
     part!(sent, table "sent"),
+    part!(sent_checksums, table "sent-checksums"),
     part!(refusals, value "refusals"),
     part!(lost_blobs, table "lost-blobs", Checkpoint),
     part!(discarded, table "discarded"),

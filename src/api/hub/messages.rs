@@ -130,6 +130,7 @@ async fn long_poll(
         (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: the receiver is stopped; \
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
+        (status = 422, description = "`idempotency_key_reused`: the id was used for another address or payload"),
     ))]
 pub(crate) async fn send(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Send, &["inbox"]).await
@@ -148,6 +149,7 @@ pub(crate) async fn send(State(app): State<App>, request: Request) -> Result<Res
         (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: the receiver is stopped; \
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: a payload exceeds its size limit, or the batch exceeds 10 MiB"),
+        (status = 422, description = "`idempotency_key_reused`: the first message's id was used for another address or payload"),
     ))]
 pub(crate) async fn batch(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     sending(&app, request, HubVerb::Batch, &["inbox"]).await
@@ -166,7 +168,8 @@ pub(crate) async fn batch(State(app): State<App>, request: Request) -> Result<Re
         (status = 409, description = "`mailbox_full`: the mailbox is full; `not_listening`: no receiver is listening; \
             `quota_exceeded`: there are too many recipients"),
         (status = 413, description = "`too_large`: the payload is over 8 MiB, or over 64 KiB in a transient message"),
-        (status = 422, description = "`request_rejected`: the receiver rejected the request"),
+        (status = 422, description = "`request_rejected`: the receiver rejected the request; \
+            `idempotency_key_reused`: the id was used for another address or payload"),
         (status = 502, description = "`request_failed`: the request used up its attempts, or was removed from its mailbox"),
         (status = 504, description = "`no_reply`: no reply arrived in time; the request may still be processed"),
     ))]

@@ -327,6 +327,8 @@ pub enum HubErrorKind {
     Cancelled,
     /// The request can no longer be cancelled.
     Finished,
+    /// The sender has used the message's id for another message. Runners never get this.
+    IdReused,
 }
 
 impl HubErrorKind {

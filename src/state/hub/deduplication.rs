@@ -1,4 +1,7 @@
 //! Stores each sender's recent message ids, so that a duplicate gets the same response as the original.
+//!
+//! From cluster version 5, the ids of operators and of the gateway's idempotency keys also have a checksum of their message, so that
+//! another message with the same id is rejected and not silently dropped.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +14,7 @@ use crate::{
     State,
     model::{
         Timestamp,
-        hub::{SendAck, Sender},
+        hub::{HubError, HubErrorKind, MessageKind, OutgoingMessage, SendAck, Sender},
     },
     store::table,
 };
@@ -32,6 +35,29 @@ fn keep_for(sender: Sender) -> Duration {
         Sender::Webhook(_) => 24 * KEEP_FOR,
         _ => KEEP_FOR,
     }
+}
+
+/// The checksum of a message's address and payload, if a repeat must have the same.
+///
+/// A replica that handles a message again may compute another payload, and the senders of webhooks change bodies between attempts.
+fn checksum(sender: Sender, post: &OutgoingMessage) -> Option<u32> {
+    let has_key = || post.kind == MessageKind::Request || post.headers.contains_key("idempotency-key");
+    let is_checked = match sender {
+        Sender::Operator(_) => true,
+        Sender::Webhook(_) => has_key(),
+        _ => false,
+    };
+    is_checked.then(|| {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(post.to.to_string().as_bytes());
+        hasher.update(&[0]);
+        hasher.update(
+            post.blob
+                .as_ref()
+                .map_or(&post.payload[..], |blob| &blob.id.0[..]),
+        );
+        hasher.finalize()
+    })
 }
 
 /// The ids of one sender.
@@ -66,6 +92,35 @@ impl State {
         })
     }
 
+    /// Returns the `first` answer to a message's id, unless that answer was for another message.
+    pub(super) fn repeat(
+        &self,
+        sender: Sender,
+        post: &OutgoingMessage,
+        first: SendAck,
+    ) -> Result<SendAck, HubError> {
+        let stored = self.sent_checksums.get(&(sender, first.number));
+        if stored
+            .zip(checksum(sender, post))
+            .is_some_and(|(stored, given)| *stored != given)
+        {
+            return Err(HubErrorKind::IdReused.because(
+                "this id or idempotency key was used for another message, so nothing was sent: use a new one",
+            ));
+        }
+        Ok(first)
+    }
+
+    /// Remembers the id of an accepted message, with its checksum.
+    pub(super) fn remember_post(&mut self, sender: Sender, post: &OutgoingMessage, accepted: &SendAck) {
+        if self.is_v5()
+            && let Some(checksum) = checksum(sender, post)
+        {
+            self.sent_checksums.insert((sender, accepted.number), checksum);
+        }
+        self.remember(sender, accepted);
+    }
+
     pub(super) fn remember(&mut self, sender: Sender, accepted: &SendAck) {
         let (now, index) = (self.now, &mut self.index.hub);
         let seen = Arc::make_mut(self.sent.entry(sender).or_default());
@@ -95,6 +150,7 @@ impl State {
             {
                 seen.by_number.remove(&number);
                 seen.answers.remove(&id);
+                self.sent_checksums.remove(&(sender, number));
             }
         }
         index.ids += seen.answers.len();
@@ -107,7 +163,11 @@ impl State {
             && !work.is_done()
         {
             index.quiet.remove(&(due, sender));
-            let ids = self.sent.remove(&sender).map_or(0, |seen| seen.answers.len());
+            let seen = self.sent.remove(&sender).unwrap_or_default();
+            for number in seen.by_number.keys() {
+                self.sent_checksums.remove(&(sender, *number));
+            }
+            let ids = seen.answers.len();
             index.ids -= ids;
             work.spend(ids);
         }

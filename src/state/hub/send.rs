@@ -62,12 +62,12 @@ impl State {
             work.spend(1);
             let accepted =
                 match self.accepted_before(who.sender, &post.id) {
-                    Some(first) => Ok(first),
+                    Some(first) => self.repeat(who.sender, post, first),
                     None if post.blob.is_some() && stored < self.collected => Err(HubErrorKind::Unavailable
                         .because("the payload was uploaded too long ago: send it again")),
                     None => self
                         .accept(who, post, work)
-                        .inspect(|accepted| self.remember(who.sender, accepted)),
+                        .inspect(|accepted| self.remember_post(who.sender, post, accepted)),
                 };
             match accepted {
                 Ok(accepted) => sent.accepted.push(accepted),

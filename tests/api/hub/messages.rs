@@ -220,6 +220,12 @@ async fn a_key_stands_for_ids(http: &Http) {
                 "{answer}"
             );
         }
+        let headers = [JSON, ("idempotency-key", verb)];
+        let other = body.to_string().replace(r#""to""#, r#""text":"other","to""#);
+        let reused = http
+            .send("POST", &format!("/api/v1/hub/{verb}"), &headers, other)
+            .await;
+        assert_eq!(reused.status, 422, "{verb}");
     }
 }
 

@@ -76,6 +76,7 @@ class Webhooks(GatewayTest):
         delivery = {"Idempotency-Key": "same"}
         for path in ("/users/a%40b/%C3%BC%20c", "/users/other"):
             self.assertFalse(self.call(path, "POST", b"x", delivery).json["repeated"])
+        self.assertEqual([self.call("/users/other", "POST", body, delivery).status for body in (b"x", b"y")], [202, 422])
         self.assertEqual({message["to"] for message in self.received("users", 2)}, {"users@a@b/ü c", "users@other"})
         self.assertEqual([self.call(f"/users/{key}", "POST", b"x").status for key in ("%ff", "k" * 257)], [400, 400])
 

@@ -11,7 +11,7 @@ use crate::{
         hub::{
             HubCaller,
             HubErrorKind::{
-                Fenced, Forbidden, Invalid, MailboxFull, NotFound, NotListening, Quota, TooLarge,
+                Fenced, Forbidden, IdReused, Invalid, MailboxFull, NotFound, NotListening, Quota, TooLarge,
             },
             HubResponse, MessageKind, SendAck, TopicPattern,
         },
@@ -176,6 +176,27 @@ fn a_repeat_gets_the_first_answer_across_a_move_and_a_snapshot_for_an_hour() {
     for caller in [sender, operator(None)] {
         assert!(!bench.send_as(&caller, post("a", "a2")).unwrap().repeated);
     }
+}
+
+#[test]
+fn an_operator_cannot_reuse_an_id_for_another_message() {
+    let other = || post_with("a", "a2", |post| post.payload = "other".into());
+    let mut old = StateFixture::with_hub(&[2], json!({})).at_version(4);
+    old.send_as(&operator(None), post("a", "a2")).unwrap();
+    assert!(old.send_as(&operator(None), other()).unwrap().repeated);
+
+    let mut bench = StateFixture::with_hub(&[2], json!({})).at_version(5);
+    for sender in [operator(None), bench.process(1, 1)] {
+        bench.send_as(&sender, post("a", "a2")).unwrap();
+    }
+    bench.through_snapshot();
+    assert!(bench.send_as(&operator(None), post("a", "a2")).unwrap().repeated);
+    for changed in [other(), post("a", "a1")] {
+        assert_eq!(refusal(bench.send_as(&operator(None), changed)), IdReused);
+    }
+    assert!(bench.send_as(&bench.process(1, 1), other()).unwrap().repeated);
+    bench.tick_after(3_600);
+    assert!(bench.state.sent_checksums.is_empty());
 }
 
 #[test]
