@@ -10,33 +10,41 @@ use serde::{
 };
 use serde_json::{Deserializer, value::RawValue};
 
-/// Finds the last member with this name, which is the one that most parsers use.
-struct Member<'n>(&'n str);
+/// Passes each member of an object to a function.
+struct Members<F>(F);
 
-impl<'a> Visitor<'a> for Member<'_> {
-    type Value = Option<&'a RawValue>;
+impl<'a, F: FnMut(&str, &'a str)> Visitor<'a> for Members<F> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        while let Some((name, value)) = members.next_entry::<Cow<'_, str>, &RawValue>()? {
-            if name == self.0 {
-                found = Some(value);
-            }
+    fn visit_map<A: MapAccess<'a>>(mut self, mut members: A) -> Result<(), A::Error> {
+        while let Some((name, value)) = members.next_entry::<Cow<'_, str>, &'a RawValue>()? {
+            (self.0)(&name, value.get());
         }
-        Ok(found)
+        Ok(())
     }
 }
 
-/// Returns the JSON text of the value at `path`. It is a slice of `json`.
+/// Calls `visit` with the name and the JSON text of each member, also of repeated ones. Returns `None` unless `object` is valid.
+pub fn members<'a>(object: &'a str, visit: impl FnMut(&str, &'a str)) -> Option<()> {
+    let mut parser = Deserializer::from_str(object);
+    parser.deserialize_map(Members(visit)).ok()?;
+    parser.end().ok()
+}
+
+/// Returns the JSON text of the value at `path`, as a slice of `json`. Of repeated members it takes the last, as most parsers do.
 pub fn find<'a>(json: &'a str, path: &[&str]) -> Option<&'a str> {
-    path.iter().try_fold(json, |object, name| {
-        let mut parser = Deserializer::from_str(object);
-        let found = parser.deserialize_map(Member(name)).ok()??;
-        parser.end().ok().map(|()| found.get())
+    path.iter().try_fold(json, |object, wanted| {
+        let mut found = None;
+        members(object, |name, value| {
+            if name == *wanted {
+                found = Some(value);
+            }
+        })?;
+        found
     })
 }
 

@@ -38,6 +38,7 @@ pub mod files;
 mod invitation;
 pub mod probe;
 mod seal;
+mod signature;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -1,11 +1,13 @@
 //! Routes the Model Context Protocol over streamable HTTP.
 //!
 //! Two opaque values tie a client to a process: the session id of the revisions up to 2025-11-25, and the `requestState` of a call
-//! with several round trips in revision 2026-07-28. The gateway prefixes each with its replica on the way out, and removes the prefix
-//! on the way back. A forged prefix can only select another replica of the same agent.
+//! with several round trips in revision 2026-07-28. The gateway prefixes each with its replica and a signature on the way out, and
+//! removes the prefix on the way back. The signature covers the agent and the caller, so no other caller can use the value.
 //!
 //! The ids of the [tasks extension](https://github.com/modelcontextprotocol/ext-tasks) are not changed, because clients store them,
 //! and a task may outlive its process. As for A2A, the managers remember who created a task, and otherwise ask the replicas.
+
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -23,7 +25,10 @@ use super::{
     forward::{AnsweredBy, ForwardError, OnStop},
     rewrite,
 };
-use crate::http::{Problem, json_text, proxy::PublicRequest};
+use crate::{
+    http::{Problem, json_text, proxy::PublicRequest},
+    security::Keyring,
+};
 
 const SESSION: &str = "mcp-session-id";
 
@@ -35,19 +40,57 @@ const LISTEN: &str = "subscriptions/listen";
 /// The methods whose parameters can name a task.
 const ABOUT_TASK: [&str; 4] = ["tasks/get", "tasks/update", "tasks/cancel", LISTEN];
 
-fn tagged(AnsweredBy(ordinal, epoch): AnsweredBy, value: &str) -> String {
-    format!("r{ordinal}e{epoch}.{value}")
+/// The code and the message of a JSON-RPC error.
+type RpcError = (i32, &'static str);
+
+const UNREADABLE: RpcError = (
+    -32700,
+    "the body must be one JSON-RPC request with `params`, in UTF-8",
+);
+const FOREIGN_STATE: RpcError = (
+    -32602,
+    "this `requestState` was not issued to this caller: repeat the call without it",
+);
+
+/// Adds and removes the prefix of the values that belong to one caller of one agent.
+struct Tags {
+    keyring: Arc<Keyring>,
+    /// The agent and the caller, each on a line.
+    scope: String,
 }
 
-fn untagged(value: &str) -> Option<(AnsweredBy, &str)> {
-    let (tag, value) = value.strip_prefix('r')?.split_once('.')?;
-    let (ordinal, epoch) = tag.split_once('e')?;
-    Some((AnsweredBy(ordinal.parse().ok()?, epoch.parse().ok()?), value))
+impl Tags {
+    const PURPOSE: &str = "binding of MCP sessions";
+
+    fn of(call: &Call) -> Self {
+        Self {
+            keyring: call.gateway.deps.keyring.clone(),
+            scope: format!("{}\n{}\n", call.agent.id, call.caller.label().unwrap_or_default()),
+        }
+    }
+
+    fn add(&self, AnsweredBy(ordinal, epoch): AnsweredBy, value: &str) -> String {
+        let signed = format!("{}r{ordinal}e{epoch}.{value}", self.scope);
+        let signature = self.keyring.sign_text(Self::PURPOSE, &signed);
+        format!("r{ordinal}e{epoch}.{signature}.{value}")
+    }
+
+    /// Returns the process and its own value, unless this caller did not get the value from the gateway.
+    fn remove<'a>(&self, tagged: &'a str) -> Option<(AnsweredBy, &'a str)> {
+        let (process, rest) = tagged.split_once('.')?;
+        let (signature, value) = rest.split_once('.')?;
+        let (ordinal, epoch) = process.strip_prefix('r')?.split_once('e')?;
+        let by = AnsweredBy(ordinal.parse().ok()?, epoch.parse().ok()?);
+        let signed = format!("{}{process}.{value}", self.scope);
+        let is_own = self.keyring.has_signed(Self::PURPOSE, &signed, signature);
+        is_own.then_some((by, value))
+    }
 }
 
 pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Problem> {
     let mut request = call.validate(request)?;
     request.make_local();
+    let tags = Tags::of(call);
     let mut pin = call.keyed_replica(&request).unwrap_or_default();
     let method = request.header("mcp-method").unwrap_or_default();
     let is_resumable = RESUMABLE.contains(&method);
@@ -57,7 +100,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         false => OnStop::Finish,
     };
     if request.headers.contains_key(SESSION) {
-        let Some(process) = enter_session(&mut request) else {
+        let Some(process) = enter_session(&tags, &mut request) else {
             return Ok(session_gone());
         };
         pin = process;
@@ -79,7 +122,10 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     if is_resumable {
         let body = request.take_body();
         let (body, permit) = call.read_body(&request.headers, body).await?;
-        let resumed = str::from_utf8(&body).ok().and_then(resume);
+        let resumed = match resume(&tags, &body) {
+            Ok(resumed) => resumed,
+            Err(error) => return Ok(rejection(StatusCode::BAD_REQUEST, error)),
+        };
         if let (Some((ordinal, _)), Pin::Any) = (&resumed, pin) {
             pin = Pin::Prefer(*ordinal);
         }
@@ -98,7 +144,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         _buffered = Some(permit);
     }
     match call.forward_with(request, pin, on_stop).await {
-        Ok(response) => Ok(tag_response(call, response, is_resumable)),
+        Ok(response) => Ok(tag_response(call, tags, response, is_resumable)),
         Err(ForwardError::Gone) => Ok(session_gone()),
         Err(ForwardError::Failed(problem)) => Err(problem),
     }
@@ -171,30 +217,34 @@ fn finishing_process(call: &Call, pin: Pin) -> Option<Pin> {
 }
 
 /// Restores the server's own session id, and returns the process that has the session.
-fn enter_session(request: &mut PublicRequest) -> Option<Pin> {
-    let (AnsweredBy(ordinal, epoch), id) = untagged(request.header(SESSION)?)?;
+fn enter_session(tags: &Tags, request: &mut PublicRequest) -> Option<Pin> {
+    let (AnsweredBy(ordinal, epoch), id) = tags.remove(request.header(SESSION)?)?;
     let id = HeaderValue::from_str(id).ok()?;
     request.headers.insert(SESSION, id);
     Some(Pin::Process(ordinal, epoch))
 }
 
 /// Returns the replica that issued a request's `requestState`, and the request with that replica's own value.
-fn resume(request: &str) -> Option<(u32, String)> {
+fn resume(tags: &Tags, body: &[u8]) -> Result<Option<(u32, String)>, RpcError> {
+    // A server might find a state in a body that the gateway cannot read.
+    let request = str::from_utf8(body).ok();
+    let request = request.filter(|request| json_text::find(request, &["params"]).is_some());
+    let request = request.ok_or(UNREADABLE)?;
     let path = ["params", "requestState"];
-    let given = json_text::string(request, &path)?;
-    let (AnsweredBy(ordinal, _), state) = untagged(&given)?;
-    Some((
-        ordinal,
-        json_text::replace(request, &path, &json!(state).to_string())?,
-    ))
+    let Some(given) = json_text::string(request, &path) else {
+        return Ok(None);
+    };
+    let (AnsweredBy(ordinal, _), state) = tags.remove(&given).ok_or(FOREIGN_STATE)?;
+    let restored = json_text::replace(request, &path, &json!(state).to_string());
+    Ok(restored.map(|request| (ordinal, request)))
 }
 
-fn tag_response(call: &Call, mut response: Response, is_resumable: bool) -> Response {
+fn tag_response(call: &Call, tags: Tags, mut response: Response, is_resumable: bool) -> Response {
     let Some(&replica) = response.extensions().get::<AnsweredBy>() else {
         return response;
     };
     let session = response.headers().get(SESSION).and_then(|id| id.to_str().ok());
-    if let Some(id) = session.and_then(|id| HeaderValue::try_from(tagged(replica, id)).ok()) {
+    if let Some(id) = session.and_then(|id| HeaderValue::try_from(tags.add(replica, id)).ok()) {
         response.headers_mut().insert(SESSION, id);
     }
     if !is_resumable {
@@ -209,16 +259,22 @@ fn tag_response(call: &Call, mut response: Response, is_resumable: bool) -> Resp
         }
         let state = json_text::string(result, &["requestState"])?;
         let path = ["result", "requestState"];
-        json_text::replace(message, &path, &json!(tagged(replica, &state)).to_string())
+        json_text::replace(message, &path, &json!(tags.add(replica, &state)).to_string())
     };
     rewrite::messages(response, call.buffer_share(), Box::new(tag_state))
 }
 
 /// The response after which a client must start a new session.
 fn session_gone() -> Response {
-    let error = json!({"code": -32600, "message": "Session not found: its replica has stopped, so start a new session"});
+    let message =
+        "Session not found: its replica has stopped, or it is another caller's, so start a new session";
+    rejection(StatusCode::NOT_FOUND, (-32600, message))
+}
+
+fn rejection(status: StatusCode, (code, message): RpcError) -> Response {
+    let error = json!({"code": code, "message": message});
     (
-        StatusCode::NOT_FOUND,
+        status,
         Json(json!({"jsonrpc": "2.0", "id": null, "error": error})),
     )
         .into_response()

@@ -11,6 +11,7 @@
 //! - It has no route of the management API, and connects only to the first port or the socket of an exposed agent.
 //! - A refusal is the same whether the agent is missing, not exposed, or not allowed for the caller.
 //! - It runs on threads of its own, and limits connections, calls and request rates for each source and each caller.
+//! - An MCP session, and an A2A context with its tasks, belong to the caller that started them.
 //! - Any manager can serve any request. The only routing state that managers share is which replica has an A2A context.
 
 mod a2a;
@@ -119,6 +120,8 @@ struct Gateway {
     balancer: Arc<balancer::Balancer>,
     pool: Arc<pool::Pool>,
     owners: Arc<a2a::Owners>,
+    /// The A2A tasks that were found to belong to a caller.
+    own_tasks: Arc<recent::Recent<()>>,
     /// Whether a process has a path.
     paths: recent::Recent<bool>,
     /// Whether a JWT was valid when it was last sent.
@@ -162,6 +165,7 @@ impl Gateway {
         Self {
             limits: Limits::new(&settings),
             owners: a2a::shared_with(&deps.peers),
+            own_tasks: Arc::default(),
             settings,
             deps,
             balancer: Arc::default(),
@@ -180,6 +184,7 @@ impl Gateway {
         Self {
             limits: self.limits.with(&settings),
             owners: self.owners.clone(),
+            own_tasks: self.own_tasks.clone(),
             settings,
             deps: self.deps.clone(),
             balancer: self.balancer.clone(),

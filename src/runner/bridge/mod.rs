@@ -4,9 +4,11 @@
 //! survives a restart of the runner. It listens on the agent's socket.
 //!
 //! A server with sessions (up to revision 2025-11-25) has one client, so each session gets a process of its own. The stateless
-//! requests of revision 2026-07-28 share one process. Before it listens, the bridge starts the server once and waits for its answer to
-//! a `ping`, so that a server that cannot start fails its deploy.
+//! requests of revision 2026-07-28 get one for each caller, because such a server may keep anything in its memory. Before it listens,
+//! the bridge starts the server once and waits for its answer to a `ping`, so that a server that cannot start fails its deploy.
 
+mod callers;
+mod processes;
 mod replies;
 mod routes;
 mod server;
@@ -14,17 +16,20 @@ mod sessions;
 mod stateless;
 
 use std::{
+    convert::Infallible,
     env,
     ffi::OsString,
     io,
     net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use tokio::runtime::Builder;
+use tokio::{runtime::Builder, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::{
+    callers::Callers,
     replies::{INVALID_REQUEST, PARSE_ERROR, Rejection},
     server::{Program, Server},
     sessions::Sessions,
@@ -43,7 +48,13 @@ pub const SUBCOMMAND: &str = "runner-mcp-bridge";
 /// The size limit of a message in either direction.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
+/// The time between two searches for idle processes.
+const SWEEP: Duration = Duration::from_secs(5);
+
 const SESSION: &str = "mcp-session-id";
+
+/// The header in which every proxy names the caller. An anonymous one has none.
+const CALLER: &str = "quorate-caller";
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -68,7 +79,7 @@ async fn serve(program: Program) -> io::Result<u8> {
     }
     let bridge = Arc::new(Bridge {
         program,
-        shared: Mutex::default(),
+        callers: Callers::default(),
         sessions: Sessions::default(),
         // One client may use half of a quota, and all requests count as one client.
         bodies: Quota::new(4 * MAX_MESSAGE_BYTES as u64),
@@ -81,14 +92,13 @@ async fn serve(program: Program) -> io::Result<u8> {
     };
     tokio::select! {
         () = http::serve(listener, limits, Service(bridge.clone()), CancellationToken::new()) => Ok(0),
-        never = bridge.sessions.expire() => match never {},
+        never = bridge.expire() => match never {},
     }
 }
 
 struct Bridge {
     program: Program,
-    /// The process for stateless requests.
-    shared: Mutex<Option<Arc<Server>>>,
+    callers: Callers,
     sessions: Sessions,
     bodies: Arc<Quota>,
 }
@@ -154,14 +164,23 @@ impl Bridge {
             PARSE_ERROR,
             why,
         ))?);
+        let caller = head.headers.get(CALLER).and_then(|caller| caller.to_str().ok());
         let answered = match (session, json_text::string(&message, &["method"]).as_deref()) {
             (Some(id), _) => self.sessions.post(id, &message).await,
             (None, Some("initialize")) => {
-                // A client's probe has started it, and found that the server needs sessions.
-                lock(&self.shared).take_if(|server| lock(&server.routes).is_useless());
+                self.callers.end_if_useless(caller);
                 self.sessions.begin(|| self.new_server(), &message).await
             }
-            (None, _) => stateless::post(|| self.shared_server(), &head.headers, &message).await,
+            // A client then falls back to `initialize`, and its session gives it a process that lasts.
+            (None, Some("server/discover")) if caller.is_none() => Err(Rejection::new(
+                StatusCode::BAD_REQUEST,
+                INVALID_REQUEST,
+                "a caller without a token needs a session: send `initialize`",
+            )),
+            (None, _) => {
+                let server = || self.callers.server(caller, || self.new_server());
+                stateless::post(server, &head.headers, &message).await
+            }
         };
         answered.map_err(|rejection| rejection.of(&message))
     }
@@ -171,11 +190,12 @@ impl Bridge {
         started.map_err(|error| Rejection::failed(format!("cannot start the MCP server: {error}")))
     }
 
-    fn shared_server(&self) -> Result<Arc<Server>, Rejection> {
-        let mut shared = lock(&self.shared);
-        let running = shared.take().filter(|server| server.is_running());
-        Ok(shared
-            .insert(running.map_or_else(|| self.new_server(), Ok)?)
-            .clone())
+    /// Stops the processes that have been idle for long.
+    async fn expire(&self) -> Infallible {
+        loop {
+            sleep(SWEEP).await;
+            self.sessions.expire();
+            self.callers.expire();
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The stateless requests of MCP revision 2026-07-28, which share one process.
+//! The stateless requests of MCP revision 2026-07-28. The clients of one caller share a process.
 //!
 //! Clients choose their ids and progress tokens independently. The process sees a unique number in place of both.
 

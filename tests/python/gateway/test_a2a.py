@@ -107,6 +107,60 @@ class Conversations(GatewayTest):
         )
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=1)
 
+    def test_a_task_and_its_context_belong_to_their_caller(self):
+        task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]
+        own, context, bob = task["id"], task["contextId"], self.caller("bob", "chat")
+        hook = {"taskId": own, "url": "http://localhost/hook"}
+        calls = [
+            *(self.rpc(method, id=own) for method in ("GetTask", "CancelTask", "SubscribeToTask", "tasks/get")),
+            self.rpc("CreateTaskPushNotificationConfig", **hook),
+            self.request("SendMessage", "hello", taskId=own),
+            self.request("SendStreamingMessage", "hello", referenceTaskIds=[own]),
+        ]
+        version = {"A2A-Version": "1.0"}
+        # After its restart, this manager knows nothing about the task.
+        self.configure(2)
+        until("it serves", lambda: "result" in self.call(*self.rpc("GetTask", id=own), manager=2).json)
+        for manager in MANAGERS:
+            as_bob = {"token": bob, "manager": manager}
+            unknown = self.call(*self.rpc("GetTask", id="unknown"), **as_bob).json
+            self.assertEqual(unknown["error"]["code"], -32001)
+            for call in calls:
+                self.assertEqual(self.call(*call, **as_bob).json, unknown, call)
+            for path, method in ((f"tasks/{own}", "GET"), (f"t%61sks/{own}:cancel", "POST"), (f"tasks/{own}:subscribe", "GET")):
+                self.assertEqual(self.call(f"/chat/rest/{path}", method, None, version, **as_bob).status, 404, path)
+            for params in ({}, {"contextId": context}):
+                listed = self.call(*self.rpc("ListTasks", **params), **as_bob).json["result"]
+                self.assertEqual((listed["tasks"], listed["totalSize"]), ([], 0))
+            self.assertEqual(self.call(f"/chat/rest/tasks/{own}", headers=version, manager=manager).json["id"], own)
+        encoded = json.dumps(calls[0][2]).encode("utf-16")
+        self.assertEqual(self.call("/chat/rpc", "POST", encoded, version, token=bob).status, 400)
+        self.assertIn(b"turn 1,", self.call(*self.request("SendMessage", "hello", contextId=context), token=bob).body)
+        self.assert_turn(2, "SendMessage", "hello", [context], manager=3)
+
+    def test_callers_that_choose_the_same_context_id_have_separate_conversations(self):
+        tokens = (self.token, self.caller("eve", "chat"))
+        for turn, manager in enumerate(MANAGERS, start=1):
+            for token in tokens:
+                reply = self.call(*self.request("SendMessage", "hello", contextId="trip"), token=token, manager=manager)
+                message = reply.json["result"]["message"]
+                self.assertEqual((message["contextId"], message["parts"][0]["text"][:6]), ("trip", f"turn {turn}"))
+
+    def test_an_anonymous_caller_reaches_only_the_context_whose_id_it_has(self):
+        program = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "env": {"VERSION": "1"}}
+        self.cluster.deploy("open", expose={"protocol": "a2a", "auth": "none"}, **program)
+
+        def call(request, token=None):
+            return self.call("/open/rpc", *request[1:], token=token)
+
+        own, _, private = (call(self.request("SendMessage", "task"), token).json["result"]["task"] for token in (None, None, ""))
+        self.assertEqual(call(self.rpc("GetTask", id=own["id"])).json["result"]["id"], own["id"])
+        self.assertEqual(call(self.rpc("GetTask", id=private["id"])).json["error"]["code"], -32001)
+        listed = call(self.rpc("ListTasks", contextId=own["contextId"])).json["result"]["tasks"]
+        self.assertEqual([task["id"] for task in listed], [own["id"]])
+        self.assertEqual(call(self.rpc("ListTasks")).status, 403)
+        self.assertEqual(call(self.request("SendMessage", "hello", contextId="1")).status, 400)
+
     def test_with_sync_a_reply_follows_the_save_of_its_write(self):
         for kind in ("a2a", "a2a-stream"):
             with self.subTest(kind):

@@ -58,7 +58,7 @@ class Jwts(GatewayTest):
                 redirect = self.issuer.authorize(client.stdout.readline().strip(), "alice")
                 self.assertEqual(client.communicate(f"{redirect}\n", timeout=PATIENCE)[0], "5\n", (audience, environment))
 
-    def test_a_user_cannot_list_the_a2a_tasks_of_another(self):
+    def test_a_user_cannot_reach_the_a2a_tasks_of_another(self):
         def send(user, path, body=None):
             token = self.staff(sub=user) if user else self.token
             return self.call(f"/a2a/{path}", "POST" if body else "GET", body, {"A2A-Version": "1.0"}, token=token)
@@ -76,26 +76,16 @@ class Jwts(GatewayTest):
         self.rule("a2a", "--audience gw --claim groups=staff --agent a2a")
         self.addCleanup(self.cluster.cli, "sso", "rm", "a2a")
         spec = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "expose": {"protocol": "a2a"}}
-        lists = [
-            ("rpc", rpc("ListTasks")),
-            ("rest/tasks",),
-            ("rest/t%61sks",),
-            ("rpc", json.dumps(rpc("ListTasks")).encode("utf-16")),
-        ]
         self.cluster.deploy("a2a", **spec, env={"VERSION": "1"})
         own, other = start("ada"), start("bob")
-        for request in lists:
-            self.assertEqual(ids(send(None, *request)), {own["id"], other["id"]})
-            refusal = send("ada", *request)
-            self.assertEqual((refusal.status, "`contextId`" in refusal.json.get("detail", "")), (403, True), request)
-        self.assertEqual(ids(send("ada", "rpc", rpc("ListTasks", contextId=own["contextId"]))), {own["id"]})
-        self.assertEqual(ids(send("ada", f"rest/tasks?contextId={own['contextId']}")), {own["id"]})
+        for path in (("rpc", rpc("ListTasks")), ("rest/tasks",), ("rest/t%61sks",)):
+            self.assertEqual((ids(send("ada", *path)), ids(send(None, *path))), ({own["id"]}, set()), path)
         self.assertEqual(send("ada", f"rest/tasks/{own['id']}").json["id"], own["id"])
+        self.assertEqual(send("ada", f"rest/tasks/{other['id']}").status, 404)
 
         self.cluster.deploy("a2a", **spec, env={"VERSION": "2", "PER_CALLER": "1"})
         own, other = start("ada"), start("bob")
-        for request in lists:
-            self.assertEqual(ids(send("ada", *request)), {own["id"]})
+        self.assertEqual(ids(send("ada", "rest/tasks")), {own["id"]})
         self.assertEqual(send("ada", f"rest/tasks/{other['id']}").status, 404)
 
     def test_metadata_follows_the_rules_and_not_the_agents(self):

@@ -5,7 +5,7 @@ import re
 import subprocess
 import time
 
-from harness import until
+from harness import has_exited, until
 
 from .gateway_case import HERE, MANAGERS, GatewayTest, deploy_example
 from .sync_case import assert_sdk_answers_follow_saves, deploy_notes
@@ -78,6 +78,46 @@ class Mcp(GatewayTest):
         self.assertEqual(self.call("/tools-stdio/mcp", "DELETE", headers=session).status, 200)
         for given in (session["Mcp-Session-Id"], f"{tag}.other", "r9e1.other", "other"):
             self.assertEqual(self.post("tools-stdio", rpc("ping"), {"Mcp-Session-Id": given}).status, 404, given)
+
+    def test_a_session_belongs_to_its_caller(self):
+        other = self.caller("other", "*")
+        for agent in ("old", "old-stdio"):
+            session, _ = self.begin(agent)
+            begun = self.post(agent, rpc("initialize", HELLO), token=other).headers["Mcp-Session-Id"]
+            process, *_, inner = session["Mcp-Session-Id"].split(".")
+            for given in (session["Mcp-Session-Id"], f"{process}.{inner}", f"{process}.{begun.split('.')[1]}.{inner}"):
+                for manager, method in zip(MANAGERS, ("POST", "DELETE", "GET"), strict=True):
+                    body, headers = rpc("ping") if method == "POST" else None, ACCEPT | {"Mcp-Session-Id": given}
+                    with self.stream(f"/{agent}/mcp", method, body, headers, token=other, manager=manager) as response:
+                        self.assertEqual(response.status, 404, (given, method))
+            self.assertEqual(self.post(agent, rpc("ping"), session, manager=2).status, 200)
+
+    def test_a_request_state_belongs_to_its_caller(self):
+        meta = META | {"io.modelcontextprotocol/clientCapabilities": {"elicitation": {"form": {}}}}
+        headers = {"MCP-Protocol-Version": STATELESS, "Mcp-Method": "tools/call", "Mcp-Name": "order"}
+        order = {"name": "order", "arguments": {"item": "tea"}, "_meta": meta}
+        state = self.post("tools", rpc("tools/call", order), headers).json["result"]["requestState"]
+        thief = self.caller("thief", "tools")
+        for given, token, status in ((state, thief, 400), (state.split(".", 2)[2], thief, 400), (state, "", 200)):
+            reply = self.post("tools", rpc("tools/call", order | {"requestState": given}), headers, token=token)
+            self.assertEqual(reply.status, status, reply.body)
+
+    def test_stateless_callers_of_a_stdio_server_share_no_process(self):
+        script = """while read line; do echo "$line" | sed "s/\\"method\\".*/\\"result\\": {\\"pid\\": $$}}/"; done"""
+        self.cluster.deploy("pids", command="sh", args=["-c", script], expose={"protocol": "mcp-stdio", "auth": "none"})
+
+        def post(method, token):
+            headers = {"MCP-Protocol-Version": STATELESS, "Mcp-Method": method}
+            return self.post("pids", rpc(method, {"_meta": META}), headers, token=token)
+
+        def pid(token):
+            return post("tools/list", token).json["result"]["pid"]
+
+        own = pid("")
+        others = [pid(token) for token in (self.caller("second", "pids"), *[None] * 20)]
+        self.assertEqual((pid(""), len({own, *others})), (own, 22))
+        until("the anonymous processes have ended", lambda: all(map(has_exited, others[1:])))
+        self.assertEqual([post("server/discover", token).status for token in ("", None)], [200, 400])
 
     def test_with_sync_a_tool_result_follows_the_save_of_its_write(self):
         for protocol in ("mcp", "mcp-stdio"):

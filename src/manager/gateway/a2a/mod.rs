@@ -3,36 +3,42 @@
 //! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
 //! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer. It also
 //! learns the owner of a context from the responses to messages. MCP uses the same search for its tasks.
+//!
+//! Before that, a request is confined to the [`contexts`] and [`tasks`] of its caller.
 
 mod card;
-mod lists;
+mod contexts;
 mod owners;
+mod references;
+#[cfg(test)]
+mod references_tests;
 mod subject;
+mod tasks;
 
 use std::{cell::Cell, time::Duration};
 
 use axum::{
     body::Bytes,
     extract::Request,
-    http::{HeaderValue, Method},
+    http::{HeaderValue, Method, header},
     response::Response,
 };
 use futures::{StreamExt, future::join_all, stream};
+use serde_json::json;
 use tokio::time::timeout;
 
-use self::{owners::Owner, subject::Operation};
+use self::{contexts::Contexts, owners::Owner, subject::Operation};
 pub(super) use self::{
     owners::{Owners, shared_with},
     subject::{MAX_ID_BYTES, Probe, Subject},
 };
 use super::{
     Call,
-    access::Caller,
     balancer::{Pin, finishing, serving},
     forward::{AnsweredBy, ForwardError},
     rewrite,
 };
-use crate::http::{Code, Problem, proxy::PublicRequest};
+use crate::http::{Code, Problem, json_text, proxy::PublicRequest};
 
 /// The most replicas that are asked for a task, and how many of them at a time.
 const ASKED: usize = 64;
@@ -48,23 +54,63 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     if request.method == Method::POST {
         let data = request.take_body();
         let (data, permit) = call.read_body(&request.headers, data).await?;
-        request.set_body(data.clone());
         (body, _buffered) = (data, Some(permit));
+        request.set_body(body.clone());
+        // The agent must read the same bytes as the gateway.
+        request.headers.remove(header::CONTENT_ENCODING);
     }
-    let operation = Operation::of(&request.uri, str::from_utf8(&body).unwrap_or_default());
-    let is_user = matches!(call.caller, Caller::Jwt(_));
-    if is_user {
+    let contexts = Contexts::of(call.caller.label());
+    let confined = references::confine(&contexts, &request.uri, &body)?;
+    let given = str::from_utf8(&body).unwrap_or_default();
+    for task in &confined.tasks {
+        let rpc_id =
+            (task.1.method == Method::POST).then(|| json_text::find(given, &["id"]).unwrap_or("null"));
+        if let Some(refusal) = Box::pin(tasks::refusal(call, &contexts, &mut request, task, rpc_id)).await? {
+            return Ok(refusal);
+        }
+    }
+    // No replica has a new context yet, so there is nothing to search for.
+    let routed = confined.body.as_deref().filter(|_| !confined.starts_context);
+    let operation = Operation::of(&confined.uri, routed.unwrap_or(given));
+    request.uri = confined.uri;
+    if let Some(changed) = confined.body {
+        body = changed.into();
+        request.set_body(body.clone());
+    }
+    if confined.lists_tasks || confined.context.is_some() {
         rewrite::prepare(&mut request.headers);
     }
-    let response = route(call, request, &body, &operation).await?;
-    if !is_user {
-        return Ok(response);
+    let mut response = route(call, request, &body, &operation).await?;
+    if confined.lists_tasks {
+        let named = confined.context.as_ref().map(|(_, own)| own.as_str());
+        response = tasks::filter_list(call, &contexts, response, named).await?;
     }
-    let context = match &operation {
-        Operation::About(Subject::Context(id), _) => Some(id.as_str()),
-        _ => None,
-    };
-    lists::check(call, response, context).await
+    Ok(match confined.context {
+        Some((given, own)) if given != own => restore_context(call, response, &own, &given),
+        _ => response,
+    })
+}
+
+/// Shows the caller the context id that it chose, in place of the one that the agent got.
+fn restore_context(call: &Call, response: Response, own: &str, given: &str) -> Response {
+    let own = json!(own).to_string();
+    let given = json!(given).to_string();
+    let restore = move |message: &str| Some(message.replace(&own, &given));
+    rewrite::messages(response, call.buffer_share(), Box::new(restore))
+}
+
+/// The replica that `Quorate-Key` selects, or else the one that has a task or a context.
+async fn replica_of(
+    call: &Call,
+    request: &mut PublicRequest,
+    subject: &Subject,
+    probe: &Probe,
+) -> Result<Pin, Problem> {
+    match call.keyed_replica(request) {
+        Some(pin) => Ok(pin),
+        None if call.agent.spec.replicas > 1 => locate(call, request, subject, probe).await,
+        None => Ok(Pin::Any),
+    }
 }
 
 /// Sends a request to the replica that has its task or context.
@@ -84,12 +130,9 @@ async fn route(
             answered => return Ok(answered?),
         }
     }
-    let pin = match (call.keyed_replica(&request), operation) {
-        (Some(pin), _) => pin,
-        (None, Operation::About(subject, probe)) if call.agent.spec.replicas > 1 => {
-            locate(call, &mut request, subject, probe).await?
-        }
-        (None, _) => Pin::Any,
+    let pin = match operation {
+        Operation::About(subject, probe) => replica_of(call, &mut request, subject, probe).await?,
+        _ => call.keyed_replica(&request).unwrap_or(Pin::Any),
     };
     if subject::is_message(&request.uri, text) {
         rewrite::prepare(&mut request.headers);

@@ -19,14 +19,14 @@ const CARD_PATHS: [&str; 3] = [
     "/extendedAgentCard",
 ];
 const CARD_METHODS: [&str; 2] = ["GetExtendedAgentCard", "agent/getAuthenticatedExtendedCard"];
-const MESSAGE_METHODS: [&str; 4] = [
+pub(super) const MESSAGE_METHODS: [&str; 4] = [
     "SendMessage",
     "SendStreamingMessage",
     "message/send",
     "message/stream",
 ];
 
-/// A longer id is not looked up.
+/// The longest id of a task or a context.
 pub(in crate::gateway) const MAX_ID_BYTES: usize = 1024;
 
 /// What ties a request to a replica.
@@ -84,6 +84,62 @@ impl Operation {
 }
 
 impl Probe {
+    /// A JSON-RPC call in the version of `method`, with the tenant of `params`.
+    pub(super) fn of_rpc(uri: &Uri, method: &str, params: &str, subject: &Subject) -> Self {
+        // The methods of version 0.3 are named like paths.
+        let get_task = if method.contains('/') {
+            "tasks/get"
+        } else {
+            "GetTask"
+        };
+        let (method, mut asked, evidence) = match subject {
+            Subject::Task(id) => (get_task, json!({"id": id}), &["result"][..]),
+            Subject::Context(id) => (
+                "ListTasks",
+                json!({"contextId": id, "pageSize": 1}),
+                &["result", "tasks"][..],
+            ),
+        };
+        asked["historyLength"] = 0.into();
+        if let Some(tenant) = id_in(params, &["tenant"]) {
+            asked["tenant"] = tenant.into();
+        }
+        let body = json!({"jsonrpc": "2.0", "id": "quorate-gateway", "method": method, "params": asked});
+        Self {
+            method: Method::POST,
+            uri: uri.clone(),
+            body: body.to_string().into(),
+            version: (method == "ListTasks").then_some("1.0"),
+            accept: "application/json",
+            evidence,
+        }
+    }
+
+    /// A request of the REST binding that is served below `base`.
+    pub(super) fn of_rest(base: &str, subject: &Subject) -> Option<Self> {
+        let encoded = |id| utf8_percent_encode(id, NON_ALPHANUMERIC);
+        let (target, evidence) = match subject {
+            // A server could resolve these to another path.
+            Subject::Task(id) if id.split(['/', '\\']).any(|part| matches!(part, "." | "..")) => return None,
+            Subject::Task(id) => (
+                format!("{base}/tasks/{}?historyLength=0", encoded(id)),
+                &["id"][..],
+            ),
+            Subject::Context(id) => {
+                let query = format!("contextId={}&pageSize=1&historyLength=0", encoded(id));
+                (format!("{base}/tasks?{query}"), &["tasks"][..])
+            }
+        };
+        Some(Self {
+            method: Method::GET,
+            uri: target.parse().ok()?,
+            body: Bytes::new(),
+            version: None,
+            accept: "application/json",
+            evidence,
+        })
+    }
+
     /// An MCP call that has a result only on a replica that has the subject.
     pub fn of_mcp(uri: Uri, body: Bytes) -> Self {
         Self {
@@ -161,33 +217,7 @@ fn subject_in(params: &str) -> Option<Subject> {
 
 fn of_rpc(uri: &Uri, method: &str, params: &str) -> Option<(Subject, Probe)> {
     let subject = subject_in(params)?;
-    // The methods of version 0.3 are named like paths.
-    let get_task = if method.contains('/') {
-        "tasks/get"
-    } else {
-        "GetTask"
-    };
-    let (method, mut asked, evidence) = match &subject {
-        Subject::Task(id) => (get_task, json!({"id": id}), &["result"][..]),
-        Subject::Context(id) => (
-            "ListTasks",
-            json!({"contextId": id, "pageSize": 1}),
-            &["result", "tasks"][..],
-        ),
-    };
-    asked["historyLength"] = 0.into();
-    if let Some(tenant) = id_in(params, &["tenant"]) {
-        asked["tenant"] = tenant.into();
-    }
-    let body = json!({"jsonrpc": "2.0", "id": "quorate-gateway", "method": method, "params": asked});
-    let probe = Probe {
-        method: Method::POST,
-        uri: uri.clone(),
-        body: body.to_string().into(),
-        version: (method == "ListTasks").then_some("1.0"),
-        accept: "application/json",
-        evidence,
-    };
+    let probe = Probe::of_rpc(uri, method, params, &subject);
     Some((subject, probe))
 }
 
@@ -209,27 +239,7 @@ fn of_rest(uri: &Uri, body: &str) -> Option<(Subject, Probe)> {
     } else {
         (path.rsplit_once("/message:")?.0, subject_in(body)?)
     };
-    let encoded = |id| utf8_percent_encode(id, NON_ALPHANUMERIC);
-    let (target, evidence) = match &subject {
-        // A server could resolve these to another path.
-        Subject::Task(id) if id.split(['/', '\\']).any(|part| matches!(part, "." | "..")) => return None,
-        Subject::Task(id) => (
-            format!("{base}/tasks/{}?historyLength=0", encoded(id)),
-            &["id"][..],
-        ),
-        Subject::Context(id) => {
-            let query = format!("contextId={}&pageSize=1&historyLength=0", encoded(id));
-            (format!("{base}/tasks?{query}"), &["tasks"][..])
-        }
-    };
-    let probe = Probe {
-        method: Method::GET,
-        uri: target.parse().ok()?,
-        body: Bytes::new(),
-        version: None,
-        accept: "application/json",
-        evidence,
-    };
+    let probe = Probe::of_rest(base, &subject)?;
     Some((subject, probe))
 }
 

@@ -27,8 +27,9 @@ async def balance(request):
 
 
 async def observe(response):
-    if response.request.method == "POST":
-        replicas.add(response.headers.get("Quorate-Target"))
+    # The gateway itself answers for an unknown task.
+    if response.request.method == "POST" and "Quorate-Target" in response.headers:
+        replicas.add(response.headers["Quorate-Target"])
 
 
 async def send(client, text, **ids):
