@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt, process::Command, time::timeout};
 
 pub use crate::support::QUORATE;
-use crate::support::{Cluster, PATIENCE, runner::Runner, setup::Setup, tools::require_docker};
+use crate::support::{
+    Cluster, PATIENCE, process::without_waiting, runner::Runner, setup::Setup, tools::require_docker,
+};
 
 /// A script that does nothing until it is stopped.
 pub const IDLE: &str = "exec sleep 1000";
@@ -182,8 +184,17 @@ impl Stage {
             .await;
     }
 
-    /// The command line with these words. What follows ` -- ` is a script for `sh`.
+    /// The command line with these words. What follows ` -- ` is a script for `sh`. It waits for a change only with `--wait`.
     pub fn command(&self, line: &str) -> Command {
+        self.command_with(line, |words| without_waiting(words.split_whitespace()))
+    }
+
+    /// The same, but it waits as it does for a user.
+    pub fn command_as_typed(&self, line: &str) -> Command {
+        self.command_with(line, |words| words.split_whitespace().collect())
+    }
+
+    fn command_with(&self, line: &str, split: fn(&str) -> Vec<&str>) -> Command {
         let endpoints = [0, 1, 2].map(|at| format!("https://127.0.0.1:{}", self.cluster.api_port(at)));
         let (words, script) = line
             .split_once(" -- ")
@@ -200,7 +211,7 @@ impl Stage {
                 "admin.token",
                 "--timeout=30s",
             ])
-            .args(words.split_whitespace())
+            .args(split(words))
             .args(script.into_iter().flat_map(|script| ["--", "sh", "-c", script]))
             .current_dir(self.cluster.bundle())
             .stdin(Stdio::piped())

@@ -131,7 +131,7 @@ async fn deploy_newer(cluster: &Cluster, through: usize) -> Output {
     )
     .unwrap();
     Command::new(QUORATE)
-        .args(["--timeout=30s", "agent", "deploy", "-f"])
+        .args(["--timeout=30s", "agent", "deploy", "--no-wait", "-f"])
         .arg(file)
         .env(PLAYS, "next")
         .env(

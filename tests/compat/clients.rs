@@ -8,7 +8,7 @@ use quorate_model::AgentSpec;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, process::without_waiting};
 
 /// A spec with nested objects, lists and enums. No container matches it, so it never runs.
 fn spec(name: &str) -> Value {
@@ -32,7 +32,7 @@ fn token(cluster: &Cluster) -> String {
 /// Runs this command line against an endpoint, with the cluster's credentials.
 async fn try_cli(cluster: &Cluster, endpoint: &str, line: &str) -> Output {
     Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(line.split(' '))
+        .args(without_waiting(line.split(' ')))
         .current_dir(cluster.dir.path())
         .env("QUORATE_ENDPOINT", endpoint)
         .env("QUORATE_CA", cluster.bundle().join("ca.pem"))

@@ -106,3 +106,21 @@ fn stat_field(pid: i32, index: usize) -> Option<String> {
     let (_, fields) = stat.rsplit_once(") ")?;
     fields.split(' ').nth(index).map(str::to_owned)
 }
+
+/// Adds `--no-wait` to a command that changes an agent and does not say how to wait. Most tests observe what follows themselves.
+pub fn without_waiting<'a>(words: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    const VERBS: [&str; 10] = [
+        "deploy", "update", "scale", "rollback", "restart", "start", "stop", "pause", "resume", "rm",
+    ];
+    let mut words = Vec::from_iter(words);
+    let own = words.split(|word| *word == "--").next().unwrap_or_default();
+    let has_choice = own
+        .iter()
+        .any(|word| word.starts_with("--wait") || *word == "--no-wait");
+    let is_verb =
+        |at: &usize| own[*at] == "apply" || *at > 0 && own[at - 1] == "agent" && VERBS.contains(&own[*at]);
+    if let Some(at) = (0..own.len()).find(is_verb).filter(|_| !has_choice) {
+        words.insert(at + 1, "--no-wait");
+    }
+    words
+}

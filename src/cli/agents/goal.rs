@@ -1,4 +1,4 @@
-//! What `--wait` waits for. A wait succeeds only if its own change took effect and is still in effect.
+//! What a command waits for. A wait succeeds only if its own change took effect and is still in effect.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,6 +17,9 @@ use crate::{
 /// A replica that crashes at once is running for a moment, too.
 const MIN_SETTLE: Duration = Duration::from_secs(1);
 
+/// A shorter time to settle needs no explanation.
+const NOTICEABLE_SETTLE_SECONDS: u32 = 3;
+
 /// The state that a change asked for. A field that the change leaves open is taken from the first view of the agent.
 pub(crate) struct Goal {
     /// The revision of the change.
@@ -28,6 +31,10 @@ pub(crate) struct Goal {
     replicas: Option<u32>,
     /// Whether the change starts a run of a scheduled job. Other changes do not wait for one.
     starts: bool,
+    /// Whether a job must finish. Otherwise it is treated as a service, which only has to keep running.
+    finishes_job: bool,
+    /// Whether the user was told that a replica is settling.
+    has_explained: bool,
     /// How long the wait observes a replica that is not new, or that a rollout has already found healthy.
     confirmation: Duration,
     /// How long into the wait each process was first seen running, by its replica, epoch and restart count.
@@ -61,6 +68,8 @@ impl Goal {
             desired,
             replicas,
             starts: matches!(action, AgentAction::Start | AgentAction::Restart),
+            finishes_job: true,
+            has_explained: false,
             confirmation: MIN_SETTLE,
             running_since: BTreeMap::new(),
         }
@@ -76,6 +85,39 @@ impl Goal {
     pub(crate) fn promptly(self) -> Self {
         let confirmation = Duration::ZERO;
         Self { confirmation, ..self }
+    }
+
+    /// Ends the wait for a job once it has run for `update.settle_seconds`, if it has not finished by then.
+    pub(super) fn until_job_runs(self) -> Self {
+        Self {
+            finishes_job: false,
+            ..self
+        }
+    }
+
+    fn awaits_end_of(&self, agent: &AgentView) -> bool {
+        self.finishes_job && agent.spec.kind == AgentKind::Job
+    }
+
+    /// Says once why the wait continues although a new replica is running.
+    pub(super) fn settling(&mut self, agent: &AgentView) -> Option<String> {
+        let seconds = agent.spec.update.unwrap_or_default().settle_seconds;
+        let is_settling = |one: &ReplicaView| one.state == AgentState::Running && one.epoch >= self.change;
+        let is_due = seconds >= NOTICEABLE_SETTLE_SECONDS && agent.replicas.iter().any(is_settling);
+        if self.has_explained || self.awaits_end_of(agent) || !is_due {
+            return None;
+        }
+        self.has_explained = true;
+        // Only a project's default depends on its health check.
+        let advice = if agent.spec.health.is_none() && agent.spec.bundles.is_some() {
+            "a health check or `update.settle` shortens this"
+        } else {
+            "`update.settle` sets this time"
+        };
+        Some(format!(
+            "waiting for {} to run for {seconds} s without a crash; {advice}",
+            agent.name
+        ))
     }
 
     /// The result of the wait when the agent no longer exists.
@@ -188,7 +230,7 @@ impl Goal {
         if matches!(agent.state, AgentState::Failed | AgentState::CrashLoop) {
             return failed(&agent.reason);
         }
-        if agent.spec.kind == AgentKind::Job {
+        if self.awaits_end_of(agent) {
             return Ok(agent.replicas.iter().all(|one| one.state == AgentState::Stopped));
         }
         let change = self.change;

@@ -45,7 +45,6 @@ use crate::{
     },
     model::{Generation, Name, Revision},
     project::spec::unset::{self, Unset},
-    terminal::units::lifetime,
 };
 
 /// The subcommands of `quorate agent`.
@@ -194,9 +193,8 @@ pub struct ChangeArgs {
     /// Show the effect of the change without applying it
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Show each replica's progress until the change completes or fails, for up to 15m; `--wait=90s` sets another timeout
-    #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
-    wait: Option<u64>,
+    #[command(flatten)]
+    wait: wait::WaitArgs,
 }
 
 pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(), CliError> {
@@ -404,7 +402,7 @@ impl Change {
         let goal = Goal::of(action, changed.revision);
         let mut done = wait::until_done(client, name, goal, how.wait).await;
         let restores_data = matches!(action, AgentAction::RollbackWithData(_));
-        if restores_data && how.wait.is_some() {
+        if restores_data && !how.wait.no_wait {
             done = history::check_not_cancelled(client, name, changed.revision)
                 .await
                 .and(done);

@@ -1,7 +1,8 @@
-//! `--wait`: each replica's progress on standard error, until a change is done or can't be.
+//! Waits until a change has taken effect or has failed, and shows each replica's progress on standard error.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use clap::Args;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{find, goal::Goal};
@@ -15,6 +16,7 @@ use crate::{
     containers::inspection,
     model::{AgentState, text::escaped},
     output::word,
+    terminal::units::lifetime,
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
@@ -28,6 +30,20 @@ const USUAL_STARTUP: Duration = Duration::from_secs(15);
 /// How long a look may take when the time to wait is over.
 pub(super) const LAST_LOOK: Duration = Duration::from_secs(5);
 
+/// How long a change is waited for, unless `--wait` gives a time.
+const DEFAULT_SECONDS: u64 = 15 * 60;
+
+/// The options that say how long a command waits for its change.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct WaitArgs {
+    /// Wait until a job has finished, and not only until it runs; `--wait=90s` replaces the timeout of 15m for any change
+    #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
+    wait: Option<u64>,
+    /// Return as soon as the cluster has accepted the change, without waiting until it takes effect or fails
+    #[arg(long, conflicts_with = "wait")]
+    pub(super) no_wait: bool,
+}
+
 /// Looks at the agent, and outlasts a loss of the quorum until the time is over.
 pub(super) async fn look(client: &Client, name: &str, left: Duration) -> Result<Option<AgentView>, CliError> {
     let found = timeout(left.max(LAST_LOOK), patiently(async || find(client, name).await)).await;
@@ -40,14 +56,21 @@ pub(super) async fn look(client: &Client, name: &str, left: Duration) -> Result<
     Ok(found.map_err(late)??)
 }
 
-/// Waits up to `seconds` for a change to take effect. Without `seconds` it returns at once.
+/// Waits for a change to take effect, as far as the options allow.
 pub(super) async fn until_done(
     client: &Client,
     name: &str,
     goal: Goal,
-    seconds: Option<u64>,
+    how: WaitArgs,
 ) -> Result<(), CliError> {
-    let Some(seconds) = seconds else { return Ok(()) };
+    if how.no_wait {
+        return Ok(());
+    }
+    let (goal, seconds) = match how.wait {
+        Some(seconds) => (goal, seconds),
+        // A job may take longer than any default timeout.
+        None => (goal.promptly().until_job_runs(), DEFAULT_SECONDS),
+    };
     let began = Instant::now();
     let print = |line: String| eprintln!("{line}");
     let exists = observing(client, name, goal, seconds, LOOK, |_| (), print).await?;
@@ -88,6 +111,10 @@ pub(crate) async fn observing(
                 report(notice);
             }
             return Ok(true);
+        }
+        // Not through `report`, which may hold its lines back.
+        if let Some(notice) = goal.settling(&agent) {
+            eprintln!("{notice}");
         }
         room.check(client, &agent).await?;
         if began.elapsed().as_secs() >= seconds {

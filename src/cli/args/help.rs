@@ -26,7 +26,7 @@ const COMMON_DEPLOY_FLAGS: &str =
     "name port watch dry-run save replicas env env-file secret sync expose public help";
 
 const FIRST_STEPS: &str = "  quorate deploy ./my-project
-  quorate agent deploy --name web --wait -- python3 -m http.server
+  quorate agent deploy --name web -- python3 -m http.server
   quorate logs web -f";
 
 /// How many examples a noun shows.

@@ -1,4 +1,4 @@
-//! Exit codes of `--wait` and `agent run`.
+//! Exit codes of the commands that wait for a change, and of `agent run`.
 
 use std::process::Stdio;
 
@@ -82,6 +82,49 @@ async fn a_wait_sees_a_late_crash_and_the_end_of_a_job() {
             .await,
         "0\n"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_waited_for_without_being_asked() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let typed = async |line: &str, code: i32, words: &str| {
+        let output = stage.command_as_typed(line).output().await.unwrap();
+        let said = String::from_utf8_lossy(&output.stderr).contains(words);
+        assert!(said && output.status.code() == Some(code), "{line}: {output:?}");
+    };
+    let service = async {
+        let deploy = format!("agent deploy --name web --set update.settle=3s -- {IDLE}");
+        typed(&deploy, 0, "waiting for web to run for 3 s").await;
+        let missing = "agent update web --set command=/missing --set update.settle=1m";
+        typed(missing, 1, "reverts to its previous spec").await;
+        typed("agent stop web", 0, "done after").await;
+        assert_eq!(
+            stage.client.agent("web").await.unwrap().replicas[0].placement,
+            None
+        );
+    };
+    // A job has to start, but need not finish. It is not started again by an update.
+    let job = async {
+        let deploy = format!("agent deploy --name long --set kind=job --set update.settle=0 -- {IDLE}");
+        typed(&deploy, 0, "done after").await;
+        let running = stage.client.agent("long").await.unwrap();
+        assert_eq!(running.counts.running, 1);
+        typed("agent update long --env A=1", 4, "job `long` is running").await;
+        assert_eq!(
+            stage.client.agent("long").await.unwrap().generation,
+            running.generation
+        );
+        let failing = "agent deploy --name bad --set kind=job --set update.settle=1m -- exit 3";
+        typed(failing, 1, "agent bad has failed").await;
+    };
+    // Without a health check, a project's program must outlast the first seconds.
+    let project = async {
+        let dir = stage.cluster.bundle().join("late");
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::write(dir.join("run.sh"), "sleep 3; exit 1").unwrap();
+        typed("deploy late", 1, "replica 1 was restarted").await;
+    };
+    tokio::join!(service, job, project);
 }
 
 #[tokio::test(flavor = "multi_thread")]

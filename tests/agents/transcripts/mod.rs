@@ -146,9 +146,9 @@ async fn everyday_commands() {
     for line in [
         "deploy shop --expose http --secret api-key=API_KEY",
         "agent history shop",
-        "agent rollback shop",
-        "agent scale shop 2",
-        "agent rm shop",
+        "agent rollback shop --no-wait",
+        "agent scale shop 2 --no-wait",
+        "agent rm shop --no-wait",
     ] {
         transcript.run(line, 0).await;
     }
@@ -178,7 +178,7 @@ async fn common_errors() {
         ("deploy notes", 2),
         ("logs web", 3),
         ("apply -f typo.yaml", 2),
-        ("apply -f web.yaml", 0),
+        ("apply -f web.yaml --no-wait", 0),
         ("agent scale web 0", 2),
         ("config put greeting --value hello", 0),
         ("config put greeting --value hello --create", 4),

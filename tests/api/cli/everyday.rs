@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     manager::PATIENCE,
-    support::{Cluster, QUORATE},
+    support::{Cluster, QUORATE, process::without_waiting},
 };
 
 /// The bundle's directory, with the addresses of the managers in it.
@@ -38,7 +38,7 @@ impl Shell {
             command.arg("--timeout=30s");
         }
         command
-            .args(line.split(' '))
+            .args(without_waiting(line.split(' ')))
             .current_dir(&self.0)
             .env_clear()
             .stdin(Stdio::null())

@@ -3,7 +3,7 @@
 use clap::{CommandFactory, Parser};
 use quorate_cli as cli;
 
-use crate::manager::Manager;
+use crate::{manager::Manager, support::process::without_waiting};
 
 #[derive(Debug, Parser)]
 #[command(name = "quorate")]
@@ -18,7 +18,7 @@ async fn quorate(options: &[&str], line: &str) -> u8 {
     let words = ["quorate"]
         .into_iter()
         .chain(options.iter().copied())
-        .chain(line.split(' '));
+        .chain(without_waiting(line.split(' ')));
     let whole = Whole::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
     cli::run(whole.global, whole.noun, &mut Whole::command()).await
 }

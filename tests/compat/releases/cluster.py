@@ -20,6 +20,7 @@ from harness import PATIENCE, Failure, capture, environment, progress, require, 
 
 MANAGERS = (1, 2, 3)
 RUNNERS = ("runner-1", "runner-2")
+CHANGES = ("apply", "deploy", "update", "scale", "rollback", "restart", "start", "stop", "pause", "resume", "rm")
 
 
 class ApiError(Failure):
@@ -191,6 +192,11 @@ class Cluster:
 
     def cli(self, binary: Path, *args: str | Path) -> str:
         """Runs the command line of a binary, which must succeed, and returns its output."""
+        verb = args[: 2 if args[0] == "agent" else 1]
+        # Releases up to 0.4.0 wait for a change only with `--wait`, and have no `--no-wait` for it.
+        if verb[-1] in CHANGES and verb != ("deploy",) and not any(str(arg).startswith("--wait") for arg in args):
+            has_flag = "--no-wait" in capture([binary, *verb, "--help"], env=self.client_environment(), cwd=self.directory)
+            args = (*verb, *(["--no-wait"] if has_flag else []), *args[len(verb) :])
         return capture([binary, *args], env=self.client_environment(), cwd=self.directory)
 
     def _connection(self, manager: int) -> http.client.HTTPSConnection:

@@ -13,7 +13,20 @@
 
 from .case import ClusterTest
 from .cluster import SPARE_PORTS, Cluster
-from .host import FIRST_PORT, PATIENCE, PROGRAM, ROOT, TOOLS, capture, clean_env, docker, has_docker, has_exited, until
+from .host import (
+    FIRST_PORT,
+    PATIENCE,
+    PROGRAM,
+    ROOT,
+    TOOLS,
+    capture,
+    clean_env,
+    docker,
+    has_docker,
+    has_exited,
+    until,
+    without_waiting,
+)
 
 __all__ = [
     "FIRST_PORT",
@@ -30,4 +43,5 @@ __all__ = [
     "has_docker",
     "has_exited",
     "until",
+    "without_waiting",
 ]

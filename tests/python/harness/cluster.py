@@ -17,7 +17,7 @@ import cluster as dev
 
 from quorate import NotFound
 
-from .host import FIRST_PORT, PATIENCE, capture, docker, has_exited, until
+from .host import FIRST_PORT, PATIENCE, capture, docker, has_exited, until, without_waiting
 
 # The ports after the third manager's are free for other listeners.
 SPARE_PORTS = range(25, 30)
@@ -87,8 +87,8 @@ class Cluster(dev.Cluster):
     def run(
         self, *args: object, token: str | None = None, env: dict[str, str] | None = None, timeout: float | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """Runs the command line with exactly these arguments. It may fail. `env` adds to the environment."""
-        return capture([self.program, *args], self.home, self.env_with(token) | (env or {}), timeout)
+        """Runs the command line, which waits for a change only with `--wait`. It may fail. `env` adds to the environment."""
+        return capture([self.program, *without_waiting(args)], self.home, self.env_with(token) | (env or {}), timeout)
 
     def attempt(self, *args: object, **options: Any) -> subprocess.CompletedProcess[str]:
         """Like `run`, with a `--timeout` that is long enough for a busy machine."""

@@ -3,7 +3,8 @@
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import pairwise, takewhile
 from pathlib import Path
 
 import cluster as dev
@@ -57,3 +58,14 @@ def has_exited(pid: int | str) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
     except (FileNotFoundError, ProcessLookupError):
         return True
+
+
+def without_waiting(args: Sequence[object]) -> list[object]:
+    """Adds `--no-wait` to a command that changes an agent and does not say how to wait. Most tests observe what follows."""
+    verbs = ("deploy", "update", "scale", "rollback", "restart", "start", "stop", "pause", "resume", "rm")
+    own = list(takewhile(lambda word: word != "--", map(str, args)))
+    if not any(word.startswith(("--wait", "--no-wait")) for word in own):
+        for at, (before, word) in enumerate(pairwise(["", *own]), start=1):
+            if word == "apply" or (before == "agent" and word in verbs):
+                return [*args[:at], "--no-wait", *args[at:]]
+    return list(args)

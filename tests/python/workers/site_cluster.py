@@ -12,7 +12,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-from harness import FIRST_PORT, PATIENCE, PROGRAM, capture, clean_env, docker, until
+from harness import FIRST_PORT, PATIENCE, PROGRAM, capture, clean_env, docker, until, without_waiting
 
 SOCKET = "/var/run/docker.sock"
 MANAGERS = (1, 2, 3)
@@ -54,7 +54,7 @@ class CommandLineTest(unittest.TestCase):
             "QUORATE_CA": str(self.home / "bundle/ca.pem"),
             "QUORATE_TOKEN_FILE": str(self.home / "bundle/admin.token"),
         }
-        return capture([PROGRAM, f"--timeout={PATIENCE}s", *args], self.home, env, timeout=3 * PATIENCE)
+        return capture([PROGRAM, f"--timeout={PATIENCE}s", *without_waiting(args)], self.home, env, timeout=3 * PATIENCE)
 
     def cli(self, *args: str) -> str:
         done = self.attempt(*args)

@@ -40,10 +40,10 @@ use crate::{
             variables::{Pairs, Variables},
         },
     },
-    terminal::{input, units::lifetime},
+    terminal::input,
 };
 
-/// How many agents `--wait` polls at a time.
+/// How many agents are polled at a time.
 const CONCURRENT_WAITS: usize = 32;
 
 /// Which files.
@@ -73,9 +73,8 @@ pub struct Apply {
     /// Show what would be created or updated, without changing anything
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Wait until each agent's change completes or fails, for up to 15m per agent; `--wait=90s` sets another timeout
-    #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_missing_value = "15m")]
-    wait: Option<u64>,
+    #[command(flatten)]
+    wait: wait::WaitArgs,
     #[command(flatten)]
     allow: AllowArgs,
     /// Allow replacing the agents of another Compose project with the same name

@@ -30,7 +30,7 @@ use crate::{
 pub(crate) const DEFAULT_PORT: u16 = 8000;
 
 /// How long a new replica must run to count as healthy. Without a health check, only this time reveals a crash at startup.
-const SETTLE_SECONDS: u32 = 2;
+const SETTLE_SECONDS: u32 = 5;
 const SETTLE_SECONDS_WITH_CHECK: u32 = 1;
 
 /// The command-line options that override the specs, and the facts that the defaults depend on.
