@@ -166,6 +166,7 @@ class Agents(ActionTest):
         script = 'echo row > "$QUORATE_STATE_DIR/rows.db"; exec sleep 1000'
         self.cluster.deploy("ledger", command="sh", args=["-c", script], checkpoint={"directory": True})
         until("the database is saved", lambda: any(save["bytes"] > 1024 for save in self.client.saves("ledger")))
+        self.expect_status(409)
         page = self.open("/agents/ledger", role="operator")
         page.get_by_role("button", name="Scale", exact=True).click()
         dialog = page.get_by_role("dialog")
