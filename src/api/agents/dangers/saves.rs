@@ -27,6 +27,9 @@ use crate::{
 /// How long all saves of one change may be searched. Clients try another manager after 5 s.
 const SEARCH_TIME: Duration = Duration::from_secs(4);
 
+/// The longest time that counts as the startup of a process.
+const MAX_STARTUP: Duration = Duration::from_secs(120);
+
 /// The most files that a refusal names.
 const NAMED_FILES: usize = 5;
 
@@ -213,13 +216,16 @@ impl<'a> Saves<'a> {
     fn startup(&self, id: ReplicaId) -> Option<Range<Timestamp>> {
         let replica = self.agent.replica(id.ordinal)?;
         let placement = self.state.active(id)?;
-        // File times are rounded down to seconds, so the last write of the previous process stays before this range.
-        let start = if placement.restarts > 0 {
+        let began = if placement.restarts > 0 {
             replica.restarted_at
         } else {
-            replica.previous.map_or(Timestamp(0), |_| replica.waiting_since)
+            replica.waiting_since
         };
-        Some(start..placement.running_since?)
+        // File times are rounded down to seconds, so the last write of a previous process stays before this range.
+        let is_first = placement.restarts == 0 && replica.previous.is_none();
+        let start = if is_first { Timestamp(0) } else { began };
+        // A process becomes ready again after an interruption, and what it wrote before that is data.
+        Some(start..placement.running_since?.min(began.after(MAX_STARTUP)))
     }
 }
 
