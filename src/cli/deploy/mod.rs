@@ -233,6 +233,10 @@ impl Deployment<'_> {
         let drafts: Vec<_> = plan.agents.iter().map(|(draft, _)| draft).collect();
         let release = plan.release.as_ref().map(|(release, _)| release);
         let order = Box::pin(self.order_within_quota(&drafts, release)).await?;
+        // The managers compare it with the replicas' files. An unused upload expires.
+        if project.existing.iter().any(|spec| spec.keeps_code()) {
+            uploaded_bytes += self.upload(&code.archive, None).await?;
+        }
         let reviewed = Box::pin(self.review(&drafts, plan.defined)).await?;
         uploaded_bytes += self.upload_other_dependencies(&plan).await?;
         for draft in drafts {

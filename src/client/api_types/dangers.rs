@@ -30,6 +30,9 @@ pub enum Danger {
     Replace,
     /// An agent that has written data gets a second replica, with files of its own.
     SeparateFiles,
+    /// The new code changes a file that a replica has changed too, and `files.prefer` has no side for it. If this is allowed, the
+    /// replica's version stays.
+    Conflict,
 }
 
 impl Danger {
@@ -39,6 +42,7 @@ impl Danger {
         Self::Public,
         Self::DiscardData,
         Self::SeparateFiles,
+        Self::Conflict,
     ];
 
     /// Its value in the `allow` parameter.
@@ -48,6 +52,7 @@ impl Danger {
             Self::DiscardData => "discard_data",
             Self::Replace => "replace",
             Self::SeparateFiles => "separate_files",
+            Self::Conflict => "conflict",
         }
     }
 
@@ -58,6 +63,7 @@ impl Danger {
             Self::DiscardData => "--discard-data",
             Self::Replace => "--replace",
             Self::SeparateFiles => "--separate-files",
+            Self::Conflict => "--prefer-bundle",
         }
     }
 

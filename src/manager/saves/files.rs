@@ -152,6 +152,11 @@ impl Listing {
         self.tree.entries().map(|(path, entry)| describe(path, entry))
     }
 
+    /// The entries with the hashes of their blocks.
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
     /// The `page` of the entries at and below `root`, with the number and the size of all of them. Blocks.
     pub fn page(&self, root: &Path, page: Range<usize>) -> (Vec<SavedFile>, usize, u64) {
         let (mut listed, mut count, mut bytes) = (Vec::new(), 0, 0);

@@ -37,10 +37,13 @@ impl AgentSpec {
             .iter()
             .flat_map(|check| check.command.iter().chain(&check.path));
         let more = inputs.chain(affinities).chain([self.spread.as_deref()]).flatten();
-        let excluded = self
-            .files
-            .iter()
-            .flat_map(|files| files.exclude.iter().chain(&files.exclude_volumes));
+        let excluded = self.files.iter().flat_map(|files| {
+            files
+                .exclude
+                .iter()
+                .chain(&files.exclude_volumes)
+                .chain(files.prefer.keys())
+        });
         args + env
             + excluded.map(|one| text(one)).sum::<u64>()
             + self.container.as_ref().map_or(0, |one| one.json().len() as u64)

@@ -46,21 +46,19 @@ impl FilesPolicy {
             GENERATED.split_whitespace().any(|one| name == one)
                 || has_extension(name.as_ref(), &GENERATED_EXTENSIONS)
         });
-        self.chosen_side(path)
+        path.ancestors()
+            .find_map(|one| self.prefer.get(one.to_str()?).copied())
             .or(is_generated.then_some(ConflictSide::Bundle))
             .or(has_extension(path, &LOCAL_EXTENSIONS).then_some(ConflictSide::Replica))
     }
 
-    fn chosen_side(&self, path: &Path) -> Option<ConflictSide> {
-        path.ancestors()
-            .find_map(|one| self.prefer.get(one.to_str()?).copied())
-    }
-
-    /// Adds the earlier choices for other paths. Those that a directory's choice implies are dropped, which makes room in a full table.
-    pub fn inherit_choices(&mut self, earlier: &Self) {
-        for (path, side) in &earlier.prefer {
-            if self.chosen_side(path.as_ref()) != Some(*side) {
-                self.prefer.entry(path.clone()).or_insert(*side);
+    /// Adds the earlier choices for other paths. A full table forgets those for the bundle first, which only makes the managers ask again.
+    pub(crate) fn inherit_choices(&mut self, earlier: &Self) {
+        for wanted in [ConflictSide::Replica, ConflictSide::Bundle] {
+            for (path, side) in earlier.prefer.iter().filter(|(_, side)| **side == wanted) {
+                if self.prefer.len() < MAX_CHOICES {
+                    self.prefer.entry(path.clone()).or_insert(*side);
+                }
             }
         }
     }
@@ -115,14 +113,17 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_lasts_until_another_replaces_or_implies_it() {
-        let mut files = policy(json!({"a": "replica", "d": "bundle"}));
-        files.inherit_choices(&policy(
-            json!({"a": "bundle", "b": "bundle", "d/implied": "bundle", "d/own": "replica"}),
-        ));
+    fn a_choice_lasts_until_another_replaces_it_or_the_table_is_full() {
+        let earlier = policy(json!({"a": "bundle", "b": "bundle", "c": "replica"}));
+        let mut files = policy(json!({"a": "replica"}));
+        files.inherit_choices(&earlier);
         assert_eq!(
             json!(files.prefer),
-            json!({"a": "replica", "b": "bundle", "d": "bundle", "d/own": "replica"})
+            json!({"a": "replica", "b": "bundle", "c": "replica"})
         );
+
+        files.prefer = (1..MAX_CHOICES).map(|n| (n.to_string(), Bundle)).collect();
+        files.inherit_choices(&earlier);
+        assert_eq!((files.prefer.len(), files.prefer["c"]), (MAX_CHOICES, Replica));
     }
 }

@@ -1,5 +1,6 @@
 //! `quorate deploy` and `quorate init`, from a directory to a process in a container.
 
+mod conflicts;
 mod dangers;
 mod data;
 pub mod laptop;

@@ -6,6 +6,7 @@
 //! cannot read. That is why this is no rule of apply, and why the caller binds its command to the generation that was judged.
 
 mod access;
+mod conflicts;
 mod files;
 mod project;
 mod saves;
@@ -65,6 +66,9 @@ pub(super) async fn judge(
             Danger::DiscardData => files::dropped(&change).await,
             // A rollback is how a user undoes a replacement.
             Danger::Replace => project::replaced(&change).filter(|_| matches!(edit, AgentEdit::Update(_))),
+            // A rollback has no flags for a choice, and must not be delayed. The runner keeps the replica's files.
+            Danger::Conflict if !matches!(edit, AgentEdit::Update(_)) => None,
+            Danger::Conflict => Box::pin(conflicts::overwritten(&change, allowed)).await,
             Danger::SeparateFiles => files::split(&change).await,
         };
         reports.extend(report);

@@ -31,7 +31,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(4);
 const MAX_STARTUP: Duration = Duration::from_secs(120);
 
 /// The most files that a refusal names.
-const NAMED_FILES: usize = 5;
+pub(super) const NAMED_FILES: usize = 5;
 
 /// The directory of a save that has the code and the home.
 pub(super) const KEPT_DIR: &str = ".quorate-files";
@@ -121,10 +121,10 @@ impl Found {
 
 /// The latest saves of one agent.
 pub(super) struct Saves<'a> {
-    app: &'a App,
-    state: &'a State,
+    pub app: &'a App,
+    pub state: &'a State,
     agent: &'a Agent,
-    deadline: Instant,
+    pub deadline: Instant,
 }
 
 impl<'a> Saves<'a> {
@@ -137,7 +137,7 @@ impl<'a> Saves<'a> {
         }
     }
 
-    fn replica(&self, ordinal: u32) -> ReplicaId {
+    pub(super) fn replica(&self, ordinal: u32) -> ReplicaId {
         ReplicaId {
             agent: self.agent.id,
             ordinal,
@@ -213,7 +213,7 @@ impl<'a> Saves<'a> {
     }
 
     /// The time in which the running process started. A file that is older may have been written by a process that was ready.
-    fn startup(&self, id: ReplicaId) -> Option<Range<Timestamp>> {
+    pub(super) fn startup(&self, id: ReplicaId) -> Option<Range<Timestamp>> {
         let replica = self.agent.replica(id.ordinal)?;
         let placement = self.state.active(id)?;
         let began = if placement.restarts > 0 {
@@ -240,11 +240,7 @@ pub(super) async fn search_archive(
     limit: usize,
     select: impl Fn(&str, u64) -> Option<String> + Send + 'static,
 ) -> Result<Vec<String>, Problem> {
-    let mut reader = BlockingReader {
-        inner: StreamReader::new(app.blobs().read_parts(parts, 0).await?),
-        runtime: Handle::current(),
-        failure: None,
-    };
+    let mut reader = BlockingReader::of(app, parts).await?;
     let searched = run_blocking(move || {
         let found = quorate_archive::search(&mut reader, limit, select);
         reader.failure.map_or(Ok(found), Err)
@@ -253,13 +249,23 @@ pub(super) async fn search_archive(
 }
 
 /// Reads on a blocking thread. It records a failure, which a parser would take for data of another format.
-struct BlockingReader<R> {
-    inner: R,
+pub(super) struct BlockingReader {
+    inner: Box<dyn AsyncRead + Send + Unpin>,
     runtime: Handle,
     failure: Option<String>,
 }
 
-impl<R: AsyncRead + Unpin> Read for BlockingReader<R> {
+impl BlockingReader {
+    pub(super) async fn of(app: &App, parts: Vec<Blob>) -> Result<Self, Problem> {
+        Ok(Self {
+            inner: Box::new(StreamReader::new(app.blobs().read_parts(parts, 0).await?)),
+            runtime: Handle::current(),
+            failure: None,
+        })
+    }
+}
+
+impl Read for BlockingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.runtime.block_on(self.inner.read(buffer));
         read.inspect_err(|error| self.failure = Some(error.to_string()))

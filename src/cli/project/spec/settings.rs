@@ -36,6 +36,9 @@ pub(crate) const LISTS: [&str; 7] = [
 /// The tables that every spec has.
 const MAPS: [&str; 3] = ["env", "labels", "resources"];
 
+/// The only map inside a table whose entries are settings. A flag for one path must not undo the choice for another.
+const CHOICES: &str = "files.prefer";
+
 /// The tables that turn a feature on, each with the setting that says what it does.
 pub(super) const FEATURES: [(&str, &str); 5] = [
     ("autoscale", "autoscale.min"),
@@ -140,11 +143,11 @@ fn collect(key: String, value: &Value, settings: &mut Settings) {
             let keyed = |entry: &Value| (format!("{key}.{}", id_of(entry)), without_nulls(entry));
             settings.extend(entries.iter().map(keyed));
         }
-        Value::Object(fields) if !key.contains('.') => {
+        Value::Object(fields) if !key.contains('.') || key == CHOICES => {
             for (field, value) in fields {
                 collect(format!("{key}.{field}"), value, settings);
             }
-            if !MAPS.contains(&key.as_str()) {
+            if !MAPS.contains(&key.as_str()) && key != CHOICES {
                 settings.insert(key, json!({}));
             }
         }
@@ -181,6 +184,12 @@ pub(super) fn digests(settings: &Settings) -> BTreeMap<String, String> {
 
 /// `a.b` and a value as `{a: {b: value}}`. The key of a label may have dots of its own.
 pub(crate) fn nested(field: &str, value: Value) -> Value {
+    if let Some(path) = field
+        .strip_prefix(CHOICES)
+        .and_then(|rest| rest.strip_prefix('.'))
+    {
+        return nested(CHOICES, json!({path: value}));
+    }
     match field.split_once('.') {
         Some((outer, inner)) => json!({outer: {inner: value}}),
         None => json!({field: value}),

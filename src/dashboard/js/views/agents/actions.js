@@ -18,7 +18,7 @@ import { dryRunView } from "./dry-run.js";
 const MAX_REPLICAS = 1000;
 
 /** A preview shows a dangerous change too. Its dialog asks for the permission once the manager has refused it. */
-const ALL_DANGERS = "public,discard_data,replace,separate_files";
+const ALL_DANGERS = "public,discard_data,replace,separate_files,conflict";
 
 /** @param {import("../../api/client.js").ApiRequest} request */
 export function asDryRun(request) {
