@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Decision, State,
     command::{Outcome, Writer},
-    model::{AgentId, ContainerId, ReplicaId, Revision, Timestamp, save::WentBack},
+    model::{AgentId, Container, ContainerId, Desired, ReplicaId, Revision, Timestamp, save::WentBack},
 };
 
 /// How long a replica that went back is listed as a problem.
@@ -71,6 +71,14 @@ impl State {
             (used.went_back, used.was_stateless) = (Some(went_back), self.is_stateless(replica));
             self.touch_agent(replica.agent);
             self.report_loss(replica, &went_back.describe());
+            // This forgets the open directory, and the pool may not have given its dead container up yet.
+            let left = used.open_in.and_then(|id| self.containers.get(&id));
+            if let Some(left) = left
+                .filter(|one| one.fenced && self.may_have_only_copy(one, replica))
+                .cloned()
+            {
+                self.keep_pool_container(&left);
+            }
         }
         self.directories.insert(replica, DirectoryUse { restore, ..used });
         self.set_writing(replica, true);
@@ -175,6 +183,24 @@ impl State {
     /// The container whose directory may have writes that are in no save.
     pub(crate) fn open_directory_of(&self, replica: ReplicaId) -> Option<ContainerId> {
         self.directory_use(replica).open_in
+    }
+
+    /// Whether a container without processes may have writes that are in no save, and that nobody has given up.
+    pub(crate) fn has_open_directory(&self, container: &Container) -> bool {
+        self.directories.iter().any(|(replica, used)| {
+            used.open_in == Some(container.id) && self.may_have_only_copy(container, *replica)
+        })
+    }
+
+    /// The same for one replica whose directory is open there. With `sync`, the save has every write that was acknowledged.
+    fn may_have_only_copy(&self, container: &Container, replica: ReplicaId) -> bool {
+        let is_needed = self
+            .agent(replica.agent)
+            .is_some_and(|agent| agent.desired != Desired::Removed && !agent.spec.keeps_only_volumes());
+        self.is_v5()
+            && is_needed
+            && self.directory_use(replica).sync_save.is_none()
+            && !self.discards_unsaved(container, self.now)
     }
 
     /// The containers that a replica may use although their disks are full: the one with its unsaved writes, and the one that it has

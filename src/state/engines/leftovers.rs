@@ -1,11 +1,48 @@
 //! Containers that a pool no longer lists, but that an engine may still have.
 
-use crate::{State, model::Pool};
+use crate::{
+    State,
+    cluster::quota::bounded,
+    model::{Container, EventType, POOL_LABEL, Pool, PoolId, Subject},
+};
 
 /// The most numbers in [`Pool::left_unsaved`]. The oldest is dropped first.
 const MAX_LEFT_UNSAVED: usize = 256;
 
 impl State {
+    /// Marks a pool's container that has unsaved files, so that the pool leaves it on its engine.
+    pub(crate) fn keep_pool_container(&mut self, container: &Container) -> Option<()> {
+        let id = container.labels.engine.get(POOL_LABEL)?.parse::<PoolId>().ok()?;
+        let mut pool = (**self.pools.get(&id)?).clone();
+        self.keep_member(&mut pool, container)?;
+        self.put_pool(pool);
+        Some(())
+    }
+
+    /// As [`Self::keep_pool_container`], for a pool that the caller is changing.
+    pub(super) fn keep_member(&mut self, pool: &mut Pool, container: &Container) -> Option<()> {
+        let number = pool.number_of(container.name.as_str())?;
+        let was_kept = std::mem::replace(&mut pool.members.get_mut(&number)?.has_unsaved, true);
+        let name = &container.name;
+        let reason = match (self.is_v5(), was_kept) {
+            (true, true) => return Some(()),
+            (true, false) => format!(
+                "it may have files that are in no save, so if its engine still has it, its pool keeps it as `{name}-unsaved`: \
+                 copy them with `docker cp`, then remove it"
+            ),
+            (false, _) => format!(
+                "it has unsaved state directories, so its pool keeps it as `{name}-unsaved`: copy them with `docker cp`, then remove it"
+            ),
+        };
+        let subject = Subject::Container(container.id);
+        self.tell_of(
+            subject,
+            Some(name.clone()),
+            (EventType::DataLost, bounded(&reason)),
+        );
+        Some(())
+    }
+
     /// Removes a member from its pool. Without its engine nothing was done to the container, so unsaved state is remembered.
     pub(super) fn forget_member(&self, pool: &mut Pool, number: u64) {
         let member = pool.members.remove(&number);

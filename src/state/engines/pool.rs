@@ -10,8 +10,8 @@ use crate::{
     cluster::quota::{bounded, room},
     command::{Outcome, PoolCommand, PoolStep, Precondition, Rejection},
     model::{
-        Container, ContainerId, ContainerSpec, ContainerState, EngineId, EventType, Name, ObjectKind,
-        ObservedContainer, OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec, Subject,
+        Container, ContainerId, ContainerSpec, ContainerState, EngineId, Name, ObjectKind, ObservedContainer,
+        OnDeadline, POOL_LABEL, Pool, PoolId, PoolMember, PoolSpec,
     },
 };
 
@@ -165,6 +165,9 @@ impl State {
             pool.found = Some(found);
         }
         if self.is_idle(record.id) {
+            if self.has_open_directory(&record) {
+                self.keep_member(pool, &record);
+            }
             let why = "the replica's container was removed by its pool";
             self.end_placements(record.id, why, |_| true);
             self.drop_container(&record);
@@ -172,22 +175,6 @@ impl State {
             let drain = self.new_drain(Some(within), OnDeadline::Force);
             self.set_drain(&record, Some(drain));
         }
-    }
-
-    /// Marks a pool's container that is being fenced, so that the pool leaves it on its engine.
-    pub(crate) fn keep_pool_container(&mut self, container: &Container) -> Option<()> {
-        let id = container.labels.engine.get(POOL_LABEL)?.parse::<PoolId>().ok()?;
-        let mut pool = (**self.pools.get(&id)?).clone();
-        let number = pool.number_of(container.name.as_str())?;
-        pool.members.get_mut(&number)?.has_unsaved = true;
-        self.put_pool(pool);
-        let reason = format!(
-            "it has unsaved state directories, so its pool keeps it as `{}-unsaved`: copy them with `docker cp`, then remove it",
-            container.name
-        );
-        let (subject, name) = (Subject::Container(container.id), Some(container.name.clone()));
-        self.tell_of(subject, name, (EventType::DataLost, bounded(&reason)));
-        Some(())
     }
 
     /// Whether a pool should add a container to replace an outdated one. It waits until the previous one has been drained.
