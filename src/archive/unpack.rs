@@ -15,7 +15,7 @@ use std::{
 use tar::{Archive, Entry, EntryType, Header};
 
 use super::{ArchiveError, BUFFER_BYTES, Budget, DIRECTORY_MODES, link_stays_inside};
-use crate::model::{MAX_BUNDLE_BYTES, save::MAX_SAVE_BYTES};
+use crate::model::{MAX_BUNDLE_BYTES, is_in_image, save::MAX_SAVE_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
 const MAX_HEADER_BYTES: u64 = 64 << 10;
@@ -235,10 +235,12 @@ impl<'a> Target<'a> {
         let link = entry.link_name().map_err(ArchiveError::Malformed)?;
         let link = link.map(|target| target.into_owned());
         self.budget.add(&path, link.as_deref(), entry.size())?;
-        let access = self
-            .kind
-            .access(entry.header())
-            .map_err(ArchiveError::Malformed)?;
+        let rules = match self.kind {
+            // A program that starts as root may have given such files to the user that it changes to.
+            Kind::StateDirectory { owner: None } if is_in_image(&path) => Kind::Volume,
+            kind => kind,
+        };
+        let access = rules.access(entry.header()).map_err(ArchiveError::Malformed)?;
         let kind = entry.header().entry_type();
         // `git archive` writes a global header, and `tar -c .` an entry for the directory itself.
         if kind == EntryType::XGlobalHeader || kind.is_dir() && path.as_os_str().is_empty() {
@@ -322,7 +324,10 @@ impl<'a> Target<'a> {
         };
         match lchown(self.root.join(path), Some(user), Some(group)) {
             // A runner that is not root shares its user with the program.
-            Err(error) if self.kind == Kind::Volume && error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(error)
+                if matches!(self.kind, Kind::Volume | Kind::StateDirectory { owner: None })
+                    && error.kind() == io::ErrorKind::PermissionDenied =>
+            {
                 Ok(())
             }
             changed => changed.map_err(ArchiveError::io(path)),

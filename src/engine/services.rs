@@ -126,6 +126,13 @@ impl PoolEngine {
         Ok(spec.image_volumes(agent, paths))
     }
 
+    /// Whether this engine has an image, and that has a `VOLUME` which may hold data.
+    pub async fn has_volumes(&self, image: &str) -> Result<bool, PoolError> {
+        let config = self.find_pinned(image).await?.and_then(|(_, found)| found.config);
+        let paths = config.and_then(|config| config.volumes).unwrap_or_default();
+        Ok(paths.keys().any(|path| !Mount::is_disposable(path)))
+    }
+
     /// Connects a created container to its networks, and unpacks its `files` and the seeds of new volumes.
     pub async fn equip(
         &self,

@@ -81,6 +81,7 @@ pub use checkpoints::blob_owner::*;
 pub use checkpoints::checkpoint::*;
 pub use checkpoints::conflicts::*;
 pub use checkpoints::files::*;
+pub use checkpoints::image::*;
 pub use checkpoints::save::WentBack;
 pub use cluster::backups::*;
 pub use cluster::event::*;

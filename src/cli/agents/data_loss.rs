@@ -107,14 +107,21 @@ impl Search {
         if current.container.as_ref().is_some_and(|one| one.files.is_some()) {
             copies.extend(copied_files.iter().map(String::as_str));
         }
+        others.extend(current.kept_copies());
+        copies.retain(|path| !others.contains(path));
         let mut all = Vec::new();
         if !copies.is_empty() {
             let remedy = "download them with `quorate agent exec`, and mount a named volume";
             all.push(Self::new(IN_PATHS, &copies, Mount::DISPOSABLE, &others, remedy));
         }
-        if current.image_upload.is_some() {
-            let remedy =
-                "download them with `quorate agent exec`, and move them to a `VOLUME` of the Dockerfile";
+        let keeps_workdir = current.keeps_image_changes() && current.working_dir.as_deref() != Some("/");
+        if current.image_upload.is_some() && !keeps_workdir {
+            let remedy = if current.keeps_image_changes() {
+                others.extend(["/root", "/home"]);
+                "download them with `quorate agent exec`, and give the Dockerfile a `WORKDIR` for them"
+            } else {
+                "download them with `quorate agent exec`, and add them to the project; --set files.image=true keeps later ones"
+            };
             let mounted = [others, copies].concat();
             all.push(Self::new(IN_WORKING_DIR, &[], PACKAGES, &mounted, remedy));
         }

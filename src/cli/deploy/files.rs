@@ -85,21 +85,24 @@ impl Deployment<'_> {
                 .lookup(find(&self.context.client, &spec.name))
                 .await?
                 .flatten();
-            let has_volumes = files::may_have_volumes(spec);
             files::complete(spec, agent.as_ref().map(|agent| &*agent.spec), false);
-            // Its home would be saved, but hardly any image keeps its data there.
-            if spec.is_sync() && !has_volumes && !spec.has_state_dir() {
+            // The managers give a new agent `files.image`.
+            let is_kept = spec.has_kept_image() || agent.is_none() && spec.keeps_files();
+            if is_kept || files::may_have_volumes(spec) {
+                continue;
+            }
+            if spec.is_sync() && !spec.has_state_dir() {
                 return Err(CliError::usage(
                     format!(
-                        "agent `{}` cannot have `sync`: its image has no volume, so its files are not saved",
+                        "agent `{}` cannot have `sync`: the files in its image are not saved",
                         spec.name
                     ),
-                    "add a `VOLUME` for its data to the Dockerfile, or pass --sync=false",
+                    "pass --set files.image=true, or --sync=false",
                 ));
             }
-            if !has_volumes && spec.kind == AgentKind::Service {
+            if spec.kind == AgentKind::Service {
                 eprintln!(
-                    "agent {} loses the files that it writes at an update or a move; a `VOLUME` in the Dockerfile keeps them",
+                    "agent {} loses the files that it writes at an update or a move; --set files.image=true keeps them",
                     spec.name
                 );
             }

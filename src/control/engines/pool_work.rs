@@ -214,6 +214,13 @@ async fn carry_out(
                     return Ok(Some(PoolStep::ClaimVolumes(number)));
                 }
             }
+            if state.may_have_unknown_volumes(pool)
+                && engine
+                    .has_volumes(&engine.provide(&image, login.as_ref()).await?)
+                    .await?
+            {
+                return Ok(Some(PoolStep::ClaimVolumes(number)));
+            }
             let (name, site) = (pool.member_name(number), state.project_site(pool, number));
             if !engine.create(pool, &name, &image, login.as_ref(), &site).await? {
                 return Ok(None);
@@ -255,6 +262,13 @@ async fn carry_out(
                 .await?;
             for number in &pool.left_unsaved {
                 engine.keep(pool.id, &pool.member_name(*number)).await?;
+            }
+            // A pool from before cluster version 5 has created its containers without looking for volumes.
+            if let Some((number, image)) = pool.staying().next().zip(pool.digest.as_ref())
+                && state.may_have_unknown_volumes(pool)
+                && engine.has_volumes(image).await?
+            {
+                return Ok(Some(PoolStep::ClaimVolumes(number)));
             }
             Ok(None)
         }

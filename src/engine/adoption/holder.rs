@@ -1,7 +1,7 @@
 //! Prepares the container of an image pool before its first start.
 //!
 //! Its first process is the `quorate` binary, which only waits, so the image needs no program of its own for that. The image's
-//! entry point is saved beside the binary, where the runner finds it. Copying both again is harmless.
+//! entry point, volumes and working directory are saved beside the binary, where the runner finds them. Copying these again is harmless.
 
 use super::{
     archive::Upload,
@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     connection::calls::Connection,
-    model::{ContainerSpec, ENTRY_POINT_FILE, EntryPoint, IMAGE_VOLUMES_FILE, SECRETS_LINK, text::sanitize},
+    model::{
+        ContainerSpec, ENTRY_POINT_FILE, EntryPoint, IMAGE_VOLUMES_FILE, IMAGE_WORKDIR_FILE, SECRETS_LINK,
+        text::sanitize,
+    },
 };
 
 /// Where the binary is. Adoption replaces this file with its own copy.
@@ -52,13 +55,15 @@ pub(crate) async fn install(
         ENTRY_POINT_FILE,
         serde_json::json!(entry_point).to_string().as_bytes(),
     )?;
-    if settings.is_some() {
-        let volumes = Vec::from_iter(config.volumes.unwrap_or_default().into_keys());
-        upload.file(
-            IMAGE_VOLUMES_FILE,
-            serde_json::json!(volumes).to_string().as_bytes(),
-        )?;
-    }
+    let volumes = Vec::from_iter(config.volumes.unwrap_or_default().into_keys());
+    upload.file(
+        IMAGE_VOLUMES_FILE,
+        serde_json::json!(volumes).to_string().as_bytes(),
+    )?;
+    upload.file(
+        IMAGE_WORKDIR_FILE,
+        config.working_dir.unwrap_or_default().as_bytes(),
+    )?;
     let inside = RunningContainer {
         connection: connection.clone(),
         container: container.to_owned(),

@@ -255,7 +255,7 @@ pub(crate) struct PullIdentity {
     pub repository: String,
 }
 
-/// The default command and the volumes of an image.
+/// The default command, the volumes and the working directory of an image.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ImageConfig {
@@ -265,6 +265,7 @@ pub(crate) struct ImageConfig {
     pub cmd: Option<Vec<String>>,
     /// Its keys are the paths of `VOLUME`.
     pub volumes: Option<std::collections::BTreeMap<String, serde::de::IgnoredAny>>,
+    pub working_dir: Option<String>,
 }
 
 /// Something happened.

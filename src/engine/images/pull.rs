@@ -155,7 +155,7 @@ impl PoolEngine {
     }
 
     /// A local image is pinned as `name@id`, which no engine resolves once its tag has moved. So the id is tried too.
-    pub(super) async fn find_pinned(&self, pinned: &str) -> Result<Option<(String, Image)>, CallError> {
+    pub(crate) async fn find_pinned(&self, pinned: &str) -> Result<Option<(String, Image)>, CallError> {
         let id = pinned.split_once('@').map(|(_, id)| id);
         for reference in [pinned].into_iter().chain(id) {
             if let Some(found) = self.find(reference).await? {

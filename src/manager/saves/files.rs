@@ -20,7 +20,7 @@ use tokio::{
 use super::StoredSave;
 use crate::{
     http::{Code, Problem},
-    model::{ReplicaId, Revision, Timestamp, error_chain, save::SavedFile},
+    model::{ReplicaId, Revision, SAVED_WORKDIR, Timestamp, error_chain, save::SavedFile},
     save_format::{Catalog, Entry, Export, Tree},
     task::spawn_boxed,
 };
@@ -174,8 +174,9 @@ fn find(tree: &Tree, path: &str) -> Option<PathBuf> {
         .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
         .collect();
     let beside_code = Path::new(CODE_DIR).join(&path);
+    let in_workdir = Path::new(SAVED_WORKDIR).join(&path);
     let exists = |path: &PathBuf| path.as_os_str().is_empty() || tree.get(path).is_some();
-    [path, beside_code].into_iter().find(exists)
+    [path, beside_code, in_workdir].into_iter().find(exists)
 }
 
 fn describe(path: &Path, entry: &Entry) -> SavedFile {

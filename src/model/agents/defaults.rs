@@ -34,6 +34,12 @@ const DEFAULTS: &[SafeDefault] = &[
         add: AgentSpec::add_at_most_once,
         inherit: AgentSpec::inherit_at_most_once,
     },
+    SafeDefault {
+        since: 5,
+        flag: "--set files.image=true",
+        add: AgentSpec::keep_image,
+        inherit: AgentSpec::inherit_image,
+    },
 ];
 
 fn keep_files(spec: &mut AgentSpec) {

@@ -315,7 +315,10 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::cluster::next::SINCE;
         }
-        if self.conflict_choices().next().is_some() || self.last_deploy.is_some() {
+        if self.conflict_choices().next().is_some()
+            || self.last_deploy.is_some()
+            || self.mentions_kept_image()
+        {
             return 5;
         }
         crate::Versions::FLOOR
@@ -390,6 +393,7 @@ impl AgentSpec {
             && self.has_writable_code() == other.has_writable_code()
             && self.kept_files() == other.kept_files()
             && self.saved_scope() == other.saved_scope()
+            && self.keeps_image_changes() == other.keeps_image_changes()
             && self.conflict_choices().eq(other.conflict_choices())
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()

@@ -22,8 +22,7 @@ impl AgentSpec {
         let why = if self.may_overlap() {
             "two copies of an `at_least_once` replica can run at once, and only one of them is saved; make it exclusive".into()
         } else if !self.has_saves() {
-            "it keeps no files; pass `--keep-files` or `--state-dir`, or give its Dockerfile a `VOLUME`"
-                .into()
+            "it keeps no files; pass `--keep-files` or `--state-dir`".into()
         } else if let Some(mount) = unsaved {
             format!(
                 "its volume {:?} is not saved; a saved volume belongs to the project, has one writer, and is not excluded",

@@ -14,7 +14,7 @@ use crate::{
 const MAX_ENTRIES: usize = 64;
 const MAX_ENTRY_BYTES: usize = 200;
 
-/// The file in a service's container with the `VOLUME` paths of its image, as a JSON array.
+/// The file in an image pool's container with the `VOLUME` paths of its image, as a JSON array.
 pub const IMAGE_VOLUMES_FILE: &str = "/.quorate/volumes.json";
 
 /// The directory at the top of a new volume into which the runner unpacks the volume's save.
@@ -30,7 +30,12 @@ pub struct FilesPolicy {
     /// Saves what each replica writes beside its code, in the home directory that its runner creates, and in its project's volumes.
     /// The files outlive restarts, updates, moves and the loss of a machine.
     pub keep: bool,
-    /// Files beside the code and in the home directory that are not saved, as the patterns of a `.gitignore` file.
+    /// With an `image`, a replica in a container of its own also saves what it writes below its `WORKDIR` and in anonymous volumes.
+    /// It gets such a container if the image was uploaded or has a `VOLUME`. The managers turn this on for a new agent, and an update
+    /// that omits it leaves it unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<bool>,
+    /// Files beside the code, below the `WORKDIR` and in the home directory that are not saved, as the patterns of a `.gitignore` file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub exclude: Vec<String>,
@@ -51,13 +56,20 @@ pub struct FilesPolicy {
 
 named!(
     FilesPolicy,
-    omit & ["exclude", "exclude_volumes", "move_after_seconds", "prefer"]
+    omit & [
+        "image",
+        "exclude",
+        "exclude_volumes",
+        "move_after_seconds",
+        "prefer"
+    ]
 );
 
 impl Default for FilesPolicy {
     fn default() -> Self {
         Self {
             keep: true,
+            image: None,
             exclude: Vec::new(),
             exclude_volumes: Vec::new(),
             move_after_seconds: None,
@@ -95,9 +107,9 @@ impl AgentSpec {
         self.keeps_files() && self.has_writable_code()
     }
 
-    /// A service that runs from its image keeps only volumes, as it does with Docker.
+    /// Without `files.image`, a service that runs from its image keeps only volumes.
     pub fn keeps_home(&self) -> bool {
-        self.keeps_files() && (self.container.is_none() || self.bundles.is_some())
+        self.keeps_files() && (self.container.is_none() || self.bundles.is_some() || self.has_kept_image())
     }
 
     /// Whether all of its kept files outlive its container.

@@ -8,5 +8,6 @@ pub(super) mod conflicts;
 pub mod digest;
 pub(super) mod files;
 pub(super) mod history;
+pub(super) mod image;
 pub mod save;
 mod scratch;

@@ -18,4 +18,9 @@ impl Capabilities {
     pub fn is_0_4_or_later(&self) -> bool {
         self.is_0_3_or_later() && !self.runner.starts_with("0.3.")
     }
+
+    /// Whether the runner is of version 0.5 or later.
+    pub fn is_0_5_or_later(&self) -> bool {
+        self.is_0_4_or_later() && !self.runner.starts_with("0.4.")
+    }
 }

@@ -66,6 +66,10 @@ pub struct ContainerSpec {
     /// `image-user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<BundleId>,
+    /// Further files and directories of the container whose changes `files.image` keeps, such as the writable parts of `files`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub kept_paths: Vec<String>,
     /// For each path, the secret that all users of the container can read there. It must also be in the agent's `secrets`. A path
     /// outside `/run/secrets` needs the grant `image-user`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -134,6 +138,7 @@ impl ContainerSpec {
             mounts: Vec::new(),
             keeps_image_volumes: false,
             files: None,
+            kept_paths: Vec::new(),
             secrets: BTreeMap::new(),
             as_image_user: false,
             user: None,
@@ -214,6 +219,7 @@ impl ContainerSpec {
             ("container.networks", self.networks.len()),
             ("container.publish", self.publish.len()),
             ("container.mounts", self.mounts.len()),
+            ("container.kept_paths", self.kept_paths.len()),
             ("container.secrets", self.secrets.len()),
             ("container.cap_add", self.cap_add.len()),
         ] {
@@ -269,6 +275,9 @@ impl ContainerSpec {
         let mut texts = self.cap_add.iter().chain(&self.user);
         texts.try_for_each(|text| line("container", text))?;
         self.mounts.iter().try_for_each(Mount::check)?;
+        for path in &self.kept_paths {
+            mount_target(path, &mut BTreeSet::new())?;
+        }
         let mut seen = BTreeSet::new();
         let mut targets = self
             .mounts
@@ -290,13 +299,22 @@ impl AgentSpec {
     pub fn service_id(&self) -> Option<String> {
         // FNV-1a. A collision could only confuse two specs of the same agent.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        self.has_own_containers().then_some(())?;
+        // A runner chooses the directories that it keeps once, while its container is unused.
+        let kept = self.keeps_image_changes().then(|| {
+            format!(
+                "image:{}:{}",
+                self.bundles.is_some(),
+                self.working_dir.as_deref().unwrap_or_default()
+            )
+        });
         let hash = self
             .container
-            .as_ref()?
-            .json()
-            .into_iter()
+            .iter()
+            .flat_map(|one| one.json())
             // An earlier container may have a runner that cannot save volumes.
             .chain(self.keeps_files().then_some(1))
+            .chain(kept.unwrap_or_default().into_bytes())
             .fold(0xcbf2_9ce4_8422_2325, step);
         Some(format!("{}:{hash:016x}", self.name))
     }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     connection::reason::Reason,
     files::{
+        image,
         kept::{self, local_checkpoint},
         layout,
         store::CHECKPOINT_FILE,
@@ -199,7 +200,9 @@ impl Setup {
                 .into_iter()
                 .flatten(),
         );
-        if spec.keeps_home()
+        if spec.keeps_image_changes() {
+            notes.extend(kept_dir.parent().into_iter().flat_map(image::notes));
+        } else if spec.keeps_home()
             && launch
                 .variable("HOME")
                 .is_none_or(|home| *home != *kept_dir.join(kept::HOME))

@@ -21,6 +21,7 @@
 //! | [`send`] | decides when to save, and sends the delta |
 //! | [`restore`] | downloads a save, and unpacks it |
 //! | [`layout`] | lays the restored files over the bundle's code |
+//! | [`image`] | lays them over the files of the container's image |
 //! | [`checkpoint`] | provides `$QUORATE_CHECKPOINT`, and the checkpoint of the local API |
 //! | [`directory`] | decides whether a start keeps or restores the directory, and runs the steps in order |
 //!
@@ -39,6 +40,7 @@ pub(crate) mod checkpoint;
 mod cut;
 pub(crate) mod directory;
 pub(crate) mod disk;
+pub(crate) mod image;
 pub(crate) mod kept;
 pub(crate) mod layout;
 pub(crate) mod remote;

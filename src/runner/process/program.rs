@@ -119,11 +119,13 @@ impl Inherited {
         let dir = spec.working_dir.as_ref().map(PathBuf::from).or(self.dir.clone());
         launch.dir = dir.unwrap_or_else(|| place.dir.clone());
         launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
-        if spec.keeps_home() {
+        // An image may have installed packages in its user's home.
+        let has_private_home = spec.keeps_home() && spec.image.is_none();
+        if has_private_home {
             // A program would write to these directories of the runner's user, where nothing is saved.
             launch.env.retain(|(key, _)| !XDG_HOMES.contains(&key.as_str()));
         }
-        if spec.keeps_home() || place.confinement.user.is_some() || launch.variable("HOME").is_none() {
+        if has_private_home || place.confinement.user.is_some() || launch.variable("HOME").is_none() {
             launch.env.push(("HOME".into(), place.dir.into()));
         }
         if let Some(account) = place.confinement.user {

@@ -85,7 +85,7 @@ impl State {
     }
 
     fn deploy(&mut self, id: AgentId, spec: &Arc<AgentSpec>) -> Decision {
-        let spec = &self.with_retention(None, Arc::clone(spec));
+        let spec = &self.with_kept_image(None, self.with_retention(None, Arc::clone(spec)));
         room(self.agents.len(), MAX_AGENTS, ObjectKind::Agent)?;
         if self.index.agent_names.contains_key(&spec.name) || self.agents.contains_key(&id) {
             return Err(Rejection::Exists {

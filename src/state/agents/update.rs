@@ -84,6 +84,7 @@ impl State {
         if self.is_v5() {
             Arc::make_mut(&mut spec).inherit_defaults(&known.spec);
         }
+        let spec = self.with_kept_image(Some(&known.spec), spec);
         self.with_retention(Some(&known.spec), spec)
     }
 

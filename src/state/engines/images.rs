@@ -109,7 +109,7 @@ impl State {
             return Err(Rejection::Busy(why));
         }
         self.check_replica_count(spec)?;
-        let (users, is_service) = (&self.index.image_users, spec.container.is_some());
+        let (users, is_service) = (&self.index.image_users, spec.has_own_containers());
         let alike = |key: &&String| service_of_key(key).is_some() == is_service;
         let earlier = self
             .find_agent(&spec.name)

@@ -5,6 +5,7 @@ mod addresses;
 pub(super) mod adopt;
 pub(super) mod discovery;
 mod engine;
+mod image_volumes;
 mod images;
 mod leftovers;
 pub(super) mod locate;

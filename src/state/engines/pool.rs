@@ -279,6 +279,7 @@ impl State {
                     .entry(*number)
                     .and_modify(|member| member.is_prepared = true);
             }
+            PoolStep::ClaimVolumes(_) if self.may_have_unknown_volumes(pool) => self.note_image_volumes(pool),
             PoolStep::ClaimVolumes(number) => holds(self.claim_volumes(pool, *number).is_some())?,
             PoolStep::FailOver(engine) => holds(self.fail_over(pool, *engine).is_some())?,
             PoolStep::Removed(number) => {

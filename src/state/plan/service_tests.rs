@@ -1,5 +1,6 @@
 //! Agents with containers of their own, through both the planners and apply: engines, volumes, ports and dependencies.
 
+mod image_tests;
 mod volume_tests;
 
 use std::sync::Arc;
@@ -122,8 +123,12 @@ fn retire(bench: &mut StateFixture, id: u64) {
 
 /// Makes the first member of a pool ready on the first engine, with the pool's number as its id.
 fn join(bench: &mut StateFixture, id: u64) {
-    let (pool, theirs) = (pool(bench, id), format!("a{id}"));
-    let (name, owner) = (pool.member_name(1), pool.id.to_string());
+    join_as(bench, id, 1, id);
+}
+
+fn join_as(bench: &mut StateFixture, pool_number: u64, member: u64, id: u64) {
+    let (pool, theirs) = (pool(bench, pool_number), format!("a{id}"));
+    let (name, owner) = (pool.member_name(member), pool.id.to_string());
     let mut one = found(&theirs, &name, ObservedState::Running);
     let labels = pool.spec.labels.iter().chain([(POOL_LABEL, owner.as_str())]);
     one.labels = Labels::lenient(labels.map(|(key, value)| (key.into(), value.into()))).0;

@@ -1,6 +1,7 @@
 //! Agents that name an `image`, and pools with volumes and changing specs, on the real engine.
 
 mod dockerfile;
+mod kept;
 mod namespaces;
 mod tags;
 mod volumes;

@@ -79,10 +79,12 @@ async fn the_volume_of_a_dockerfile_outlives_its_image() {
     stage
         .ok(&format!("agent exec {name} -- cp data/a.db beside.db"))
         .await;
-    let update = format!("deploy {name} --env WORD=two");
-    stage.fails(&update, 1, "has written: /app/beside.db\n").await;
-    stage.ok(&format!("{update} --discard-data")).await;
+    stage.ok(&format!("deploy {name} --env WORD=two")).await;
     fixture.prints(name, "has one released two").await;
+    assert_eq!(
+        stage.ok(&format!("agent exec {name} -- cat beside.db")).await,
+        "one\n"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,15 +176,12 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     }
     project.write("src/page", "edited\n");
     describe(&format!("environment: [WORD=two], {mounts}"));
-    stage
-        .fails(&apply, 1, "has written: /settings, /src/made\n")
-        .await;
-    stage
-        .fails(&format!("{apply} --ignore-unsupported"), 1, "has written")
-        .await;
-    stage.ok(&format!("{apply} --discard-data")).await;
+    stage.ok(&apply).await;
     fixture.prints(&web, "has one two").await;
-    assert_eq!(exec("cat /uploads/list /src/page").await, "one\nedited\n");
+    assert_eq!(
+        exec("cat /uploads/list /src/page /src/made /settings").await,
+        "one\nedited\none\none\n"
+    );
 
     describe(&format!("scale: 2, tmpfs: /app/data, {mounts}"));
     stage.fails(&apply, 4, "has kept: a.db in volume").await;

@@ -1,6 +1,6 @@
 //! The dangers to kept files: an agent that runs without them, and replicas that each see only a part of the data.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
@@ -75,7 +75,7 @@ pub(crate) async fn judge_upload(
     if !agent.spec.keeps_home() {
         return Ok(());
     }
-    let is_kept = |file: &DataFile<'_>| matches!(file.place, Place::Code | Place::Home);
+    let is_kept = |file: &DataFile<'_>| matches!(file.place, Place::Code | Place::Home | Place::Image(_));
     let saves = Saves::new(app, state, agent);
     let Some(found) = saves.find(ordinal..=ordinal, Arc::new(is_kept)).await else {
         return Ok(());
@@ -123,6 +123,10 @@ impl Loss {
         let may_lose = loses(AgentSpec::has_state_dir)
             || loses(AgentSpec::keeps_code)
             || loses(AgentSpec::keeps_home)
+            || loses(AgentSpec::keeps_image_changes)
+            || current
+                .kept_copies()
+                .any(|old| !next.kept_copies().any(|new| new == old))
             || loses(saves_image_volumes)
             || excludes_more
             || current
@@ -169,6 +173,12 @@ impl Loss {
             Place::StateDir => current.has_state_dir() && (!next.has_state_dir() || is_listed(current)),
             Place::Code => current.keeps_code() && !is_listed(next) && (!next.keeps_code() || is_excluded()),
             Place::Home => current.keeps_home() && (!next.keeps_home() || is_excluded()),
+            Place::Image(dir) => {
+                let path = Path::new(&dir.replace('%', "/")).join(file.path);
+                let is_copy = |spec: &AgentSpec| spec.kept_copies().any(|one| path.starts_with(one));
+                current.keeps_image_changes()
+                    && (!next.keeps_image_changes() || is_excluded() || is_copy(current) && !is_copy(next))
+            }
             Place::Volume(name) if saved_volumes(next).any(|one| one == name) => false,
             Place::Volume(name) if current.mounts().iter().any(|one| one.source == name) => {
                 saved_volumes(current).any(|one| one == name)

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const SAVE: [&str; 9] = [
+const SAVE: [&str; 11] = [
     "counter",
     "data%app.db-wal",
     ".quorate-files/code/notes",
@@ -14,6 +14,8 @@ const SAVE: [&str; 9] = [
     ".quorate-files/checkpoint",
     ".quorate-files/home/.history",
     ".quorate-volume.rows/table",
+    ".quorate-image.workdir/orders",
+    ".quorate-image.%srv%files/made",
 ];
 
 fn lost(current: &Value, next: &Value) -> String {
@@ -45,7 +47,20 @@ fn a_change_loses_the_files_that_only_the_current_spec_keeps() {
         json!({"image": "a", "files": files, "container": {"project": "shop", "mounts": mounts}})
     };
     let volume = service("rows", json!({}));
+    let image = |name: &str, files, paths| json!({"image": name, "files": files, "container": {"project": "shop", "kept_paths": paths}});
+    let mounted = image("a", json!({"image": true}), json!(["/srv/files"]));
     for (current, next, expected) in [
+        (
+            &mounted,
+            &image("b", json!({"image": true}), json!(["/srv/files"])),
+            "",
+        ),
+        (&mounted, &image("a", json!({"image": true}), json!([])), "made"),
+        (
+            &mounted,
+            &image("a", json!({"image": false}), json!([])),
+            ".history orders made",
+        ),
         (&kept, &code("b", json!({})), ""),
         (&code("a", json!({"keep": false})), &kept, ""),
         (

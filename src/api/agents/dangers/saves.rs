@@ -18,7 +18,7 @@ use crate::{
     App,
     api_types::{Danger, DangerReport},
     http::{Code, Problem},
-    model::{Agent, Blob, ReplicaId, Timestamp, save::is_scratch, text::sanitize},
+    model::{Agent, Blob, IMAGE_FILES_PREFIX, ReplicaId, Timestamp, save::is_scratch, text::sanitize},
     saves::OpenSave,
     state::State,
     task::run_blocking,
@@ -44,6 +44,8 @@ pub(super) enum Place<'a> {
     Home,
     /// With the `source` of its mount.
     Volume(&'a str),
+    /// A directory of the container: `workdir`, or its path with `%` for `/`.
+    Image(&'a str),
 }
 
 /// A file that a program wrote, and that is neither empty nor a log or a cache.
@@ -61,7 +63,9 @@ impl<'a> DataFile<'a> {
         let (top, rest) = saved_path.split_once('/').unwrap_or_default();
         let (place, path) = match (top.strip_prefix(".quorate-volume."), rest.split_once('/')) {
             (Some(volume), _) => (Place::Volume(volume), rest),
-            _ if top != KEPT_DIR => (Place::StateDir, saved_path),
+            _ if top != KEPT_DIR => top
+                .strip_prefix(IMAGE_FILES_PREFIX)
+                .map_or((Place::StateDir, saved_path), |dir| (Place::Image(dir), rest)),
             (_, Some(("code", path))) => (Place::Code, path),
             (_, Some(("home", path))) => (Place::Home, path),
             // The rest is the runner's own, and the checkpoint of the local API.
@@ -78,7 +82,13 @@ impl<'a> DataFile<'a> {
         let path = sanitize(self.path, 200);
         match self.place {
             Place::StateDir => format!("$QUORATE_STATE_DIR/{path}"),
-            Place::Code => path,
+            Place::Image(dir) if dir.starts_with('%') => {
+                format!(
+                    "{}/{path}",
+                    sanitize(dir, 200).replace('%', "/").trim_end_matches('/')
+                )
+            }
+            Place::Code | Place::Image(_) => path,
             Place::Home => format!("~/{path}"),
             Place::Volume(volume) => format!("{path} in volume {}", sanitize(volume, 128)),
         }

@@ -128,6 +128,7 @@ async fn read_cluster(client: &Client, services: &Services) -> Result<Cluster, C
     Ok(Cluster {
         policy: images.policy,
         architecture: images.architecture,
+        version: client.cluster_status().await?.version,
         agents,
     })
 }

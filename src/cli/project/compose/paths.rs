@@ -175,7 +175,7 @@ pub(super) fn add(
     } else if has_database {
         request.files.push(copied);
         let text = format!(
-            "`{source}` has a database, which each new container would reset; move it to a directory of its own, and mount that"
+            "`{source}` has a database, which its containers could not share; move it to a directory of its own, and mount that"
         );
         return Some((Unsupported, text));
     } else {

@@ -275,8 +275,8 @@ fn a_directory_of_data_becomes_a_volume_and_stays_one() {
         "{findings}"
     );
     for (source, words) in [
-        ("./app.db", "would reset"),
-        (".", "would reset"),
+        ("./app.db", "could not share"),
+        (".", "could not share"),
         ("typo", "is not defined"),
         ("~/.ssh", "home directory"),
     ] {
@@ -432,4 +432,23 @@ fn a_new_service_with_replicas_does_not_keep_the_volumes_of_its_image() {
     );
     let (single, _) = one(&cluster(&ALL), dir, "init: true");
     assert!(keeps(&one(&running(cluster(&ALL), &single), dir, scaled).0));
+}
+
+#[test]
+fn a_new_service_of_a_finalized_cluster_keeps_its_writable_copies() {
+    let (dir, keys) = (
+        project(),
+        "scale: 2, volumes: ['./src:/src', './key:/key', './src:/read:ro', '/state']",
+    );
+    let finalized = || Cluster {
+        version: 5,
+        ..cluster(&ALL)
+    };
+    let kept = |service: &Service| service.spec.container.as_ref().unwrap().kept_paths.join(" ");
+    let (new, findings) = one(&finalized(), dir.path(), keys);
+    assert_eq!((kept(&new).as_str(), findings.as_str()), ("/key /src", ""));
+    // An existing agent keeps its spec, so its containers are not replaced.
+    let (old, _) = one(&cluster(&ALL), dir.path(), keys);
+    let (again, _) = one(&running(finalized(), &old), dir.path(), keys);
+    assert_eq!((kept(&old).as_str(), again.spec), ("", old.spec));
 }

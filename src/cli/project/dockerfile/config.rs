@@ -195,11 +195,7 @@ impl ImageConfig {
             };
             let named = mounting(r#"kind = "volume", source = "data""#);
             let mount = if copied.iter().any(|one| one.starts_with(path)) {
-                eprintln!(
-                    "warning: the Dockerfile copies files into the VOLUME {}, so each build starts with a new one; to keep it \
-                     instead, set {named} in quorate.toml",
-                    escaped(path)
-                );
+                // It starts with each build's files, and the runner lays the replica's changes over them.
                 Mount::of(MountKind::Anonymous, "", path)
             } else if spec.replicas > 1 {
                 return Err(CliError::usage(

@@ -58,12 +58,7 @@ impl BuiltImage {
                     ONE_WRITER,
                 ));
             }
-            Some(container) if container.keeps_image_volumes => {}
-            _ if unkept.is_empty() => {}
-            _ => eprintln!(
-                "warning: files in {} are deleted with the container",
-                escaped(&unkept.join(", "))
-            ),
+            _ => {}
         }
         (spec.image_digest, spec.image_upload) = (Some(upload.digest()), Some(Box::new(upload)));
         Ok(())

@@ -25,7 +25,8 @@ use crate::{
             flush::{Flush, sync_dir},
             ignore_absent, ownership,
         },
-        kept::FILES,
+        image::ImageLayout,
+        kept::{FILES, image::ImageDir},
         layout::Layout,
         remote::PAUSES,
         restore::{Restorer, not_restored, pack},
@@ -167,10 +168,22 @@ impl Directory {
             saver.reuse(is_restart);
         } else {
             *saver = Saver::default();
+            if old.dirty {
+                self.with_image(order, &entry, owner, |image| image.collect())
+                    .await?;
+            }
             tree = self.restorer.unpack(order, &entry, latest, owner).await?;
         }
         let restored = self.restorer.restore_volumes(order, latest).await?;
         self.lay_out(order, &entry, keep, owner).await?;
+        let lay_over = move |image: &ImageLayout<'_>| {
+            if keep {
+                image.hand_over()
+            } else {
+                image.restore(|| ImageDir::find_all(image.spec, owner.is_none()))
+            }
+        };
+        self.with_image(order, &entry, owner, lay_over).await?;
         if !keep || restored.contains(&true) {
             let services = self.assignment.context.facilities.clone();
             let entry = entry.clone();
@@ -239,6 +252,36 @@ impl Directory {
         });
         prepared.await.map_err(|error| {
             ProcessEnd::not_started(format!("cannot prepare its code and its kept files: {error}"))
+        })
+    }
+
+    /// Runs a step on the files of the container's image, if the replica keeps its changes to them.
+    async fn with_image(
+        &self,
+        order: &DesiredPlacement,
+        entry: &Path,
+        owner: Option<Account>,
+        step: impl FnOnce(&ImageLayout<'_>) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), ProcessEnd> {
+        if !order.spec.keeps_image_changes() {
+            return Ok(());
+        }
+        let store = self.assignment.context.facilities.state.clone();
+        let (spec, entry) = (order.spec.clone(), entry.to_owned());
+        let done = blocking(move || {
+            // All replicas that run in this container use the same directories.
+            if store.has_other_unsaved(&entry) {
+                return Err(io::Error::other("they have unsaved changes of another replica"));
+            }
+            step(&ImageLayout {
+                entry: &entry,
+                originals: &store.originals(),
+                spec: &spec,
+                owner,
+            })
+        });
+        done.await.map_err(|error| {
+            ProcessEnd::not_started(format!("cannot prepare its container's files: {error}"))
         })
     }
 

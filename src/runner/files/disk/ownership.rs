@@ -39,6 +39,16 @@ pub(crate) fn hand_over(dir: &Path, to: Option<Account>) -> io::Result<()> {
     fchown(&root, Some(to.0), Some(to.1))
 }
 
+/// Changes the owner of all entries of a user below a directory. It follows no link. Blocks.
+pub(crate) fn hand_over_below(dir: &Path, from: u32, to: Account) -> io::Result<()> {
+    change_children(
+        &super::nofollow::open_root(dir)?,
+        from,
+        (to.user, to.group),
+        MAX_DEPTH,
+    )
+}
+
 fn change_children(dir: &File, from: u32, to: (u32, u32), depth: usize) -> io::Result<()> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;

@@ -36,9 +36,10 @@ const NAMED: usize = 3;
 /// The files of an SQLite database. The database itself is last.
 const DATABASE_SUFFIXES: [&str; 4] = ["-shm", "-wal", "-journal", ""];
 
-/// Whether a path in a save is that of the index.
+/// Whether a path in a save is that of an index.
 pub(crate) fn is_saved_at(path: &Path) -> bool {
-    path.strip_prefix(super::SAVED_FILES) == Ok(Path::new(FILE))
+    let inner = path.strip_prefix(super::SAVED_FILES);
+    inner.is_ok_and(|inner| inner.strip_prefix(super::image::IMAGE).unwrap_or(inner) == Path::new(FILE))
 }
 
 /// An entry of a bundle. This is a stored format: append variants, and never change one.
@@ -51,7 +52,7 @@ pub(crate) enum Original {
         is_executable: bool,
     },
     Link(OsString),
-    /// A directory of dependencies. It is not saved, and each deploy replaces it.
+    /// A directory of dependencies, or an entry of an image that the runner cannot read. It is not saved, and each deploy replaces it.
     Packages,
 }
 

@@ -1,4 +1,4 @@
-//! The files that follow a replica besides its state directory: what it writes beside its code, its home, and its volumes.
+//! The files that follow a replica besides its state directory: what it writes beside its code or into its image, its home, and its volumes.
 //!
 //! ```text
 //! on the disk                  in a save
@@ -6,9 +6,12 @@
 //! ENTRY/files/                 .quorate-files/
 //!     code/                        only what differs from the bundle; see `index`
 //!     code.index                   a description of that bundle
+//!     image/code.index             a description of the image's files; see `image`
 //!     home/
 //!     replaced/GENERATION/         the replica's versions of the files that a deploy has replaced
 //!     checkpoint                   what the program has stored through the local API
+//! the container's WORKDIR      .quorate-image.workdir/, with only what differs from the image
+//! another such directory       .quorate-image.PATH/
 //! a volume's mount point       .quorate-volume.NAME/
 //! ```
 //!
@@ -17,6 +20,7 @@
 //!
 //! [`scope`] tells a save what to read, and `layout` prepares these directories before a start.
 
+pub(crate) mod image;
 pub(crate) mod index;
 pub(crate) mod listed;
 pub(crate) mod local_checkpoint;

@@ -15,13 +15,14 @@ use rustix::fs::{FileType, Stat};
 
 use super::{
     CODE, COMPLETE, FILES, HOME, SAVED_FILES,
+    image::{self, ImageDir},
     index::{Index, Original, database_files, is_listed},
     listed::is_alias,
     volumes::{self, Volume},
 };
 use crate::{
     files::disk::{dir::Dir, nofollow},
-    model::{AgentSpec, BundleId},
+    model::{AgentSpec, BundleId, is_in_image},
 };
 
 pub(crate) const BYTECODE: &str = "__pycache__";
@@ -41,6 +42,8 @@ pub(crate) struct Scope {
     index: Index,
     bundle: PathBuf,
     kept: Vec<String>,
+    image_dirs: Vec<ImageDir>,
+    image: Index,
 }
 
 fn below<'a>(path: &'a Path, dir: &str) -> Option<&'a Path> {
@@ -67,7 +70,15 @@ impl Scope {
             true => Index::read(&Dir::open(&files)?)?,
             false => Index::default(),
         };
+        let image_dirs = ImageDir::read_all(entry)?.unwrap_or_default();
+        image_dirs.iter().try_for_each(ImageDir::check_path)?;
         Ok(Self {
+            image: if image_dirs.is_empty() {
+                Index::default()
+            } else {
+                image::read_index(entry)?
+            },
+            image_dirs,
             files: Some(files),
             volumes: Volume::all_saved(spec)?,
             excluded: excluded.build().ok(),
@@ -84,22 +95,17 @@ impl Scope {
     /// The name and the canonical path of each directory that appears at the top of a save.
     pub(crate) fn places(&self) -> impl Iterator<Item = (&Path, &Path)> {
         let files = self.files.iter().map(|path| (Path::new(SAVED_FILES), &**path));
-        files.chain(self.volumes.iter().map(|one| (&*one.name, &*one.path)))
+        files
+            .chain(self.volumes.iter().map(|one| (&*one.name, &*one.path)))
+            .chain(self.image_dirs.iter().map(|one| (&*one.name, &*one.path)))
     }
 
     /// The `openat` argument for an entry: its name, or an absolute path for one of the places.
     pub(crate) fn locate(&self, path: &Path) -> OsString {
-        let files = self
-            .files
-            .as_ref()
-            .filter(|_| path == Path::new(SAVED_FILES))
-            .cloned();
-        let place = files.or_else(|| {
-            self.volumes
-                .iter()
-                .find(|one| one.name == path)
-                .map(Volume::pinned_path)
-        });
+        let volume = self.volumes.iter().find(|one| one.name == path);
+        let place = volume
+            .map(Volume::pinned_path)
+            .or_else(|| Some(self.places().find(|(name, _)| *name == path)?.1.to_owned()));
         place.map_or_else(|| path.file_name().unwrap_or_default().into(), Into::into)
     }
 
@@ -124,9 +130,9 @@ impl Scope {
         let places = self.places().filter(|_| path.as_os_str().is_empty());
         names.extend(places.map(|(name, _)| name.into()));
         names.extend(
-            below(path, CODE)
+            self.index_of(path)
                 .into_iter()
-                .flat_map(|dir| self.index.names(dir))
+                .flat_map(|(index, dir)| index.names(dir))
                 .cloned(),
         );
         names.sort();
@@ -134,24 +140,40 @@ impl Scope {
         Ok(names)
     }
 
+    /// The index that describes an entry's first content, and the entry's path in it.
+    fn index_of<'a>(&self, path: &'a Path) -> Option<(&Index, &'a Path)> {
+        let code = below(path, CODE).map(|inner| (&self.index, inner));
+        code.or(is_in_image(path).then_some((&self.image, path)))
+    }
+
     /// Whether an entry is saved with its owner.
+    pub(crate) fn has_owner(&self, path: &Path) -> bool {
+        self.is_in_volume(path) || is_in_image(path)
+    }
+
     pub(crate) fn is_in_volume(&self, path: &Path) -> bool {
         self.has_volumes() && volumes::is_in_volume(path)
     }
 
-    /// The path of an entry in the code or the home, unless `keep_files` needs it.
+    /// The path of an entry in the code, the home or the image, unless `keep_files` needs it.
     fn optional<'a>(&self, path: &'a Path) -> Option<&'a Path> {
         let is_needed = |path: &Path| {
             is_listed(&self.kept, path) || self.kept.iter().any(|one| Path::new(one).starts_with(path))
         };
         let inner = below(path, CODE)
             .filter(|path| !is_needed(path))
-            .or_else(|| below(path, HOME));
+            .or_else(|| below(path, HOME))
+            .or_else(|| self.image_dirs.iter().find_map(|one| one.inner(path)));
         inner.filter(|inner| self.files.is_some() && !inner.as_os_str().is_empty())
     }
 
     /// Whether an entry is left out because of its path.
     pub(crate) fn excludes(&self, path: &Path, is_dir: bool) -> bool {
+        if self.image_dirs.iter().any(|one| one.excludes(path))
+            || self.image.get(path) == Some(&Original::Packages)
+        {
+            return true;
+        }
         let Some(inner) = self.optional(path) else {
             return self.volumes.iter().any(|one| one.excludes(path));
         };
@@ -162,7 +184,8 @@ impl Scope {
             .as_ref()
             .map(|all| all.matched(subject, is_dir))
             .filter(|matched| !matched.is_none());
-        let is_cache = inner.ends_with(BYTECODE) || below(path, HOME) == Some(Path::new(".cache"));
+        let is_cache =
+            inner.ends_with(BYTECODE) || below(path, CODE).is_none() && inner == Path::new(".cache");
         self.original(path) == Some(&Original::Packages)
             || matched.map_or(is_cache, |matched| matched.is_ignore())
     }
@@ -181,7 +204,8 @@ impl Scope {
     }
 
     pub(crate) fn original(&self, path: &Path) -> Option<&Original> {
-        self.index.get(below(path, CODE)?)
+        let (index, inner) = self.index_of(path)?;
+        index.get(inner)
     }
 
     pub(crate) fn is_bundled(&self, path: &Path) -> bool {
@@ -192,6 +216,10 @@ impl Scope {
     pub(crate) fn is_original(&self, parent: &File, path: &Path, stat: &Stat) -> io::Result<bool> {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink && path.iter().count() == 1 {
             return Ok(is_alias(&Dir(parent.try_clone()?), path));
+        }
+        // The modes of an image's files are its own, so only their content counts.
+        if is_in_image(path) {
+            return Ok(self.image.matches(parent, path)? && !self.image.is_own_database(parent, path)?);
         }
         let Some((inner, original)) = below(path, CODE)
             .zip(self.original(path))
@@ -219,7 +247,8 @@ impl Scope {
 
     /// The other bundled files of the database that a written file would belong to. They are saved together with it.
     pub(crate) fn companions(&self, path: &Path) -> Vec<PathBuf> {
-        let all = below(path, CODE)
+        let all = self
+            .index_of(path)
             .map(|_| database_files(path))
             .into_iter()
             .flatten();
@@ -230,6 +259,7 @@ impl Scope {
     pub(crate) fn is_as_restored(&self, path: &Path) -> bool {
         match below(path, CODE) {
             Some(inner) => !self.is_bundled(path) && !is_listed(&self.kept, inner),
+            None if is_in_image(path) => !self.is_bundled(path),
             None => !path.starts_with(SAVED_FILES) || below(path, HOME).is_some(),
         }
     }

@@ -50,7 +50,7 @@ pub(crate) struct Volume {
 }
 
 /// The mount points in [`/proc/self/mountinfo`](https://man7.org/linux/man-pages/man5/proc_pid_mountinfo.5.html).
-fn mount_points() -> io::Result<Vec<PathBuf>> {
+pub(super) fn mount_points() -> io::Result<Vec<PathBuf>> {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     let unescape = |field: &str| {
         escapes
@@ -65,7 +65,7 @@ fn mount_points() -> io::Result<Vec<PathBuf>> {
 }
 
 /// A spec's mounts, with the volumes of its image.
-fn mounts(spec: &AgentSpec) -> io::Result<Vec<Mount>> {
+pub(super) fn mounts(spec: &AgentSpec) -> io::Result<Vec<Mount>> {
     let mut all = spec.mounts().to_vec();
     if let Some(container) = spec.container.as_ref().filter(|one| one.keeps_image_volumes) {
         let paths: Vec<String> = serde_json::from_slice(&fs::read(IMAGE_VOLUMES_FILE)?)?;
@@ -98,7 +98,7 @@ pub(crate) fn cancel_restores(spec: &AgentSpec) -> io::Result<()> {
 }
 
 /// Ignores entries that the runner cannot change. A non-root runner has the same user as the program, which cannot change them either.
-fn ignore_denied(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_denied(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error)
             if matches!(

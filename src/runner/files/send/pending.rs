@@ -7,11 +7,12 @@ use crate::{
         cut::{Tracker, draft::Delta},
         kept::{
             CODE, HOME, REPLACED, SAVED_FILES,
+            image::IMAGE,
             index::{self, Original},
             scope::Scope,
         },
     },
-    model::{Blob, BlobId, digest, save::MAX_BATCHED_BYTES},
+    model::{Blob, BlobId, digest, is_in_image, save::MAX_BATCHED_BYTES},
     save_format::{Entry, Tree},
 };
 
@@ -73,7 +74,7 @@ fn is_prepared(scope: &Scope, path: &Path, entry: &Entry) -> bool {
     let Entry::Directory { mode, .. } = entry else {
         return index::is_saved_at(path);
     };
-    let is_top = |inner: &Path| ["", CODE, HOME, REPLACED].map(Path::new).contains(&inner);
+    let is_top = |inner: &Path| ["", CODE, HOME, IMAGE, REPLACED].map(Path::new).contains(&inner);
     path.strip_prefix(SAVED_FILES).is_ok_and(is_top)
-        || *mode == 0o700 && scope.original(path) == Some(&Original::Directory)
+        || (*mode == 0o700 || is_in_image(path)) && scope.original(path) == Some(&Original::Directory)
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json, and `owner` while a placement uses it
 //! DATA/agents/set-aside/NAME-ORDINAL.N/   the same for an unsaved directory that its replica no longer uses
+//! DATA/agents/originals/                  the image's files, in a container that one replica has to itself
 //! DATA/agents/PLACEMENT/replica           the name of the placement's entry in `replicas`
 //! ```
 //!
@@ -87,6 +88,17 @@ impl StateStore {
     /// The directory with a replica's code and home, if it keeps them.
     pub(crate) fn files(&self, replica: ReplicaId) -> PathBuf {
         self.entry(replica).join(FILES)
+    }
+
+    /// The directory with the image's version of the files that a replica may change.
+    pub(crate) fn originals(&self) -> PathBuf {
+        self.replicas.with_file_name("originals")
+    }
+
+    /// Whether a replica other than that of `entry` has unsaved changes, and may return to them.
+    pub(crate) fn has_other_unsaved(&self, entry: &Path) -> bool {
+        entries(&self.replicas)
+            .any(|other| other != entry && Marker::read(&other).is_some_and(|one| one.dirty))
     }
 
     /// The place of the directories that were set aside, if there are any.

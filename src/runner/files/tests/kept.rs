@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Files as `PATH=TEXT`, separated by spaces. `#` stands for the header of an SQLite database, and `PATH=` deletes.
-fn write(root: &Path, files: &str) {
+pub(super) fn write(root: &Path, files: &str) {
     for (path, text) in files.split_whitespace().map(|one| one.split_once('=').unwrap()) {
         let path = root.join(path);
         if path.is_dir() {
@@ -31,7 +31,7 @@ fn write(root: &Path, files: &str) {
     }
 }
 
-fn read(root: &Path) -> String {
+pub(super) fn read(root: &Path) -> String {
     let files = contents(root)
         .into_keys()
         .filter(|path| !root.join(path).is_dir());

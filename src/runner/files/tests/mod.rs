@@ -1,6 +1,7 @@
 //! Saves real directories into memory, and compares each restore with the original.
 
 mod cuts;
+mod image;
 mod kept;
 mod property;
 

@@ -87,6 +87,8 @@ pub enum FilterFailure<'a> {
     OtherNamespace,
     /// The container's runner cannot read the format of the agent's saves, or would ignore `at_most_once`.
     RunnerBefore04,
+    /// The container's runner would ignore `files.image`.
+    CannotKeepImage,
     /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
     AwaitsReboot,
     /// An admin has withdrawn the agent's `user` from its namespace.

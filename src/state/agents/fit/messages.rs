@@ -48,6 +48,9 @@ impl fmt::Display for FilterFailure<'_> {
             Self::RunnerBefore04 => f.write_str(
                 "has a runner older than 0.4, which cannot read its saves or enforce `at_most_once`",
             ),
+            Self::CannotKeepImage => {
+                f.write_str("has a runner older than 0.5, which cannot keep changes to its image")
+            }
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
                 f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
@@ -102,6 +105,7 @@ impl FilterFailure<'_> {
             Self::OtherNamespace => {
                 "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
             }
+            Self::CannotKeepImage => "upgrade the managers' `adoption.binary`",
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::AwaitsReboot => "wait: it moves within a few minutes if its container does not return",
             Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
@@ -152,6 +156,9 @@ impl FilterFailure<'_> {
             Self::RunnerBefore04 => format!(
                 "{n} {has} a runner older than 0.4, which cannot keep its files or enforce `at_most_once`"
             ),
+            Self::CannotKeepImage => {
+                format!("{n} {has} a runner older than 0.5, which cannot keep changes to its image")
+            }
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {
                 format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")

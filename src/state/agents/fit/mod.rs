@@ -171,6 +171,9 @@ impl<'a> FeasibilityChecker<'a> {
         {
             return Err(FilterFailure::RunnerBefore04);
         }
+        if self.spec.keeps_image_changes() && !capabilities.is_0_5_or_later() {
+            return Err(FilterFailure::CannotKeepImage);
+        }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)?;
         match &self.crowded {

@@ -26,7 +26,7 @@ pub(in crate::plan) fn misplaced(state: &State) -> impl Iterator<Item = &Arc<Pla
         // A job finishes where it is. An agent with `container` settings moves only with its project, which has its volumes.
         let agents = state
             .agents_owned_by(&namespace.name)
-            .filter(|agent| !agent.spec.is_job() && agent.spec.container.is_none());
+            .filter(|agent| !agent.spec.is_job() && !agent.spec.has_own_containers());
         let replicas = agents.flat_map(|agent| agent.replica_ids());
         let movable = replicas.filter_map(move |replica| state.movable(replica).ok());
         movable.filter(move |one| {

@@ -37,7 +37,7 @@ fn saved(files: Value) -> StateFixture {
     bench
 }
 
-fn save(bench: &mut StateFixture, is_last: bool) {
+pub(super) fn save(bench: &mut StateFixture, is_last: bool) {
     let active = bench.state.active(REPLICA).unwrap();
     let save = NewSave {
         replica: REPLICA,

@@ -67,7 +67,7 @@ const HARMLESS: &[(&str, &str)] = &[
     ),
     (
         "container.aliases container.hostname container.extra_hosts container.keeps_image_volumes container.shm_bytes \
-         container.mounts.target container.mounts.read_only container.mounts.exclusive",
+         container.kept_paths files.image container.mounts.target container.mounts.read_only container.mounts.exclusive",
         "it applies in the agent's own container, and to networks and volumes of its namespace",
     ),
     (

@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
     pub policy: Option<ImagePolicy>,
     /// The architecture that images must have, if the cluster reports it.
     pub architecture: Option<String>,
+    /// Its cluster version.
+    pub version: u16,
     /// The specs of the services' agents that exist.
     pub agents: BTreeMap<Name, Arc<AgentSpec>>,
 }

@@ -93,12 +93,23 @@ impl Fitting<'_> {
         self.request.container.mounts = mounts;
     }
 
+    /// Whether the service's agent will keep its changes to the files of its container.
+    fn keeps_image(&self) -> bool {
+        let mut spec = self.spec.clone();
+        match self.current {
+            Some(current) => spec.inherit_defaults(current),
+            None => spec.add_defaults(self.cluster.version),
+        }
+        spec.has_kept_image()
+    }
+
     /// Docker Compose passes unnamed volumes on to a service's next container. Here they become volumes of the project.
     pub(super) fn unnamed_volumes(&mut self) {
         // Replicas cannot share an image's volume. One that may have data stays, so that the managers reject the replicas instead.
         let earlier = self.current.and_then(|current| current.container.as_deref());
         let keeps = self.spec.replicas == 1 || earlier.is_some_and(|earlier| earlier.keeps_image_volumes);
-        if !keeps && self.current.is_none() && self.request.build.is_none() {
+        let keeps_image = self.keeps_image();
+        if !keeps && !keeps_image && self.current.is_none() && self.request.build.is_none() {
             let text = "if the image has a VOLUME, each replica gets its own, which is deleted with its container; mount a named volume there to keep the data";
             self.note(Warning, "replicas", text);
         }
@@ -110,7 +121,7 @@ impl Fitting<'_> {
         for one in container.mounts.iter_mut().filter(has_data) {
             if self.spec.replicas == 1 {
                 *one = Mount::unnamed_volume(&self.spec.name, &one.target);
-            } else {
+            } else if !keeps_image {
                 let text = format!(
                     "each replica's {} would be deleted with its container; use a named volume, or `tmpfs`",
                     one.target
@@ -134,10 +145,13 @@ impl Fitting<'_> {
             self.request.seeds.clear();
         }
         let writable = self.request.files.iter().filter(|one| one.is_writable);
-        let writable = Vec::from_iter(writable.map(|one| one.target.as_str())).join(", ");
-        if !writable.is_empty() {
+        let writable = Vec::from_iter(writable.map(|one| one.target.clone()));
+        if self.keeps_image() {
+            self.request.container.kept_paths = writable;
+        } else if !writable.is_empty() {
             let text = format!(
-                "each container gets a copy of {writable}, and loses what it writes there; keep data in a named volume, and mark the rest `:ro`"
+                "each container gets a copy of {}, and loses what it writes there; keep data in a named volume, and mark the rest `:ro`",
+                writable.join(", ")
             );
             self.note(Warning, "volumes", &text);
         }

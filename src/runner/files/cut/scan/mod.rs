@@ -271,7 +271,7 @@ impl Scanner {
     }
 
     fn owner_of(&self, path: &Path, stat: &Stat) -> Owner {
-        match self.scope.is_in_volume(path) {
+        match self.scope.has_owner(path) {
             true => (stat.st_uid, stat.st_gid),
             false => Owner::default(),
         }
@@ -295,7 +295,7 @@ impl Scanner {
             self.draft.tree().get(path),
             Entry::Directory {
                 mode: stat.st_mode
-                    & if self.scope.is_in_volume(path) {
+                    & if self.scope.has_owner(path) {
                         DIRECTORY_MODES
                     } else {
                         0o777

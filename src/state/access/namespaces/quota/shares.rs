@@ -141,8 +141,8 @@ impl State {
         self.check_share(&spec.name, Shared::SpecBytes, bytes)?;
 
         let users = &self.index.image_users;
-        let is_service = spec.container.is_some();
-        let earlier = current.filter(|old| old.container.is_some() == is_service);
+        let is_service = spec.has_own_containers();
+        let earlier = current.filter(|old| old.has_own_containers() == is_service);
         let earlier = earlier
             .and_then(AgentSpec::image_key)
             .and_then(|key| users.get(&key));

@@ -64,6 +64,7 @@ impl SpecCheck<'_> {
             hostname: _,
             extra_hosts: _,
             keeps_image_volumes: _,
+            kept_paths: _,
             shm_bytes: _,
             // The image policy decides on these.
             publish: _,
