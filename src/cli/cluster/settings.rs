@@ -46,6 +46,10 @@ pub(super) async fn run(context: &Context, args: SettingsArgs) -> Result<(), Cli
     }
     let mut changes = BTreeMap::new();
     for (key, value) in all {
+        if let Some(value) = &value {
+            let next = format!("check where it comes from; `--unset {key}` removes a setting");
+            input::require_value(value.as_bytes(), &format!("`{key}`"), &next)?;
+        }
         if changes.insert(key.clone(), value).is_some() {
             return Err(CliError::usage(
                 format!("`{key}` is given more than once"),

@@ -69,6 +69,9 @@ pub struct Put {
     /// Fail if the config already exists
     #[arg(long)]
     create: bool,
+    /// Store the value even if it is empty or only whitespace
+    #[arg(long)]
+    allow_empty: bool,
     /// Key that makes retries safe: repeated requests with the same key are applied once and get the same response
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
@@ -147,6 +150,10 @@ async fn write(client: &Client, output: &Output, put: Put) -> Result<(), CliErro
         (None, Some(path)) => input::bytes(&path, most)?,
         (None, None) => input::bytes(Path::new("-"), most)?,
     };
+    // A new config replaces nothing.
+    if !put.allow_empty && !put.create {
+        input::require_value(&value, &format!("config {}", put.name), input::ALLOW_EMPTY)?;
+    }
     let expected = if put.create {
         Condition::Absent
     } else {

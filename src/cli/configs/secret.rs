@@ -34,6 +34,9 @@ pub enum SecretCommand {
         /// Fail if the secret already exists
         #[arg(long)]
         create: bool,
+        /// Store the value even if it is empty or only whitespace
+        #[arg(long)]
+        allow_empty: bool,
     },
     /// List secrets; no command shows their values
     #[command(visible_alias = "list")]
@@ -70,9 +73,13 @@ pub(crate) async fn run(context: &Context, verb: SecretCommand) -> Result<(), Cl
             file,
             if_version,
             create,
+            allow_empty,
         } => {
             // One byte more, so that what is too large is refused and not cut.
             let value = input::bytes(&file, MAX_SECRET_BYTES as u64 + 1)?;
+            if !allow_empty {
+                input::require_value(&value, &format!("secret {name}"), input::ALLOW_EMPTY)?;
+            }
             let expected = if create {
                 Condition::Absent
             } else {

@@ -57,3 +57,14 @@ pub(crate) fn unreadable(path: &Path, why: &str) -> CliError {
         "check the path and its permissions; use `-` for standard input",
     )
 }
+
+/// Fails for a blank value, which is what a script passes if its variable is unset or an earlier command of its pipeline fails.
+pub(crate) fn require_value(value: &[u8], object: &str, next: &str) -> Result<(), CliError> {
+    if value.trim_ascii().is_empty() {
+        let what = format!("the value for {object} is empty, so nothing was changed");
+        return Err(CliError::usage(what, next));
+    }
+    Ok(())
+}
+
+pub(crate) const ALLOW_EMPTY: &str = "check the command that provides it, or pass --allow-empty";
