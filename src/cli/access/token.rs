@@ -30,7 +30,7 @@ pub enum TokenCommand {
         /// Role that determines what the token permits
         #[arg(long, value_enum, required_unless_present = "agents")]
         role: Option<TokenRole>,
-        /// Limit an operator or a viewer to these namespaces (repeatable); a default namespace has no effect here
+        /// Limit an operator or a viewer to these namespaces (repeatable) [default: the default namespace, if there is one]
         #[arg(
             id = "namespace",
             long = "namespace",
@@ -85,7 +85,8 @@ pub enum TokenRole {
 }
 
 impl TokenCommand {
-    /// Adds the namespace's prefix to the names in a scoped token's command. An admin's command takes full names.
+    /// Limits a new token to the namespace. It also adds the prefix to the names in a scoped token's command, while an admin's
+    /// command takes full names.
     pub(crate) async fn enter(&mut self, prefix: &Prefix, client: &Client) -> Result<(), CliError> {
         let Some(namespace) = prefix.namespace() else {
             return Ok(());
@@ -105,9 +106,16 @@ impl TokenCommand {
                     prefix.add(Prefix::address_pattern, pattern)?;
                 }
             }
-            Self::Create { namespaces, .. } if namespaces.is_empty() => {
-                eprintln!("note: the default namespace, {namespace}, does not apply to new tokens");
-            }
+            Self::Create {
+                role,
+                agents,
+                namespaces,
+                ..
+            } if namespaces.is_empty() => match role {
+                Some(TokenRole::Operator | TokenRole::Viewer) => limit_to(namespace, namespaces),
+                Some(TokenRole::Admin | TokenRole::Agent) => return Err(beyond(namespace, "this role")),
+                None => require_within(prefix, agents)?,
+            },
             Self::Revoke { names, .. } if takes_prefix => {
                 for name in names.all.iter_mut().filter(|one| one.parse::<TokenId>().is_err()) {
                     *name = prefix.name(name);
@@ -117,6 +125,33 @@ impl TokenCommand {
         }
         Ok(())
     }
+}
+
+/// Gives a new token or rule the default namespace.
+pub(super) fn limit_to(namespace: &NamespaceName, namespaces: &mut Vec<NamespaceName>) {
+    eprintln!("limited to the default namespace, {namespace}; for the whole cluster, pass --no-namespace");
+    namespaces.push(namespace.clone());
+}
+
+/// The error for access that the default namespace cannot limit.
+pub(super) fn beyond(namespace: &NamespaceName, what: &str) -> CliError {
+    CliError::usage(
+        format!("{what} is not limited to the default namespace, {namespace}"),
+        "pass --no-namespace to grant access beyond it",
+    )
+}
+
+/// Fails for a pattern of agents that reaches outside the default namespace.
+pub(super) fn require_within(prefix: &Prefix, patterns: &[impl ToString]) -> Result<(), CliError> {
+    for pattern in patterns.iter().map(ToString::to_string) {
+        let pattern = pattern.trim_start_matches("agent:");
+        let full = prefix.address_pattern(pattern);
+        if let Some(namespace) = prefix.namespace().filter(|_| full != pattern) {
+            let next = format!("write `{full}`, or pass --no-namespace to grant access beyond it");
+            return Err(beyond(namespace, &format!("`--agent {pattern}`")).advised(Some(next)));
+        }
+    }
+    Ok(())
 }
 
 /// Parses a pattern of agents or of keys.

@@ -20,7 +20,7 @@ async fn namespaces_are_managed_and_prefix_names() {
     settings_are_changed_and_cleared(&shell).await;
     names_get_the_prefix(&shell, &cluster).await;
     ids_stay_in_the_namespace(&shell).await;
-    only_the_flag_scopes_a_token(&shell).await;
+    a_default_namespace_limits_new_access(&shell).await;
     a_login_has_a_default(&shell, &cluster).await;
     shell.says("namespace rm shop --yes", 4, "token").await;
     shell.ends("token revoke shop-ci support --yes", 0).await;
@@ -101,14 +101,39 @@ async fn ids_stay_in_the_namespace(shell: &Shell) {
     assert_eq!(shell.ends("hub dead-letters ls -q", 0).await, number);
 }
 
-async fn only_the_flag_scopes_a_token(shell: &Shell) {
-    let mut command = shell.command("token create whole --role viewer");
-    let output = command.env("QUORATE_NAMESPACE", "shop").output().await.unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && said.contains("does not apply"),
-        "{output:?}"
+async fn a_default_namespace_limits_new_access(shell: &Shell) {
+    let sso = "sso add team --issuer https://sso.example.org --audience quorate --claim sub=ci";
+    for (line, code, words) in [
+        (
+            "token create limited --role operator",
+            0,
+            "limited to the default",
+        ),
+        ("token create whole --role operator --no-namespace", 0, ""),
+        ("token create shop-site --agent shop-*", 0, ""),
+        ("token create root --role admin", 2, "--no-namespace"),
+        ("token create site --agent *", 2, "write `shop-*`"),
+        ("invite admin", 2, "--no-namespace"),
+        (&*format!("{sso} --role admin"), 2, "--no-namespace"),
+        (&*format!("{sso} --agent web"), 2, "write `shop-web`"),
+    ] {
+        let output = shell
+            .command(line)
+            .env("QUORATE_NAMESPACE", "shop")
+            .output()
+            .await
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(code) && said.contains(words),
+            "{line}: {output:?}"
+        );
+    }
+    assert_eq!(
+        shell.ends("token ls -q --filter namespaces=shop", 0).await,
+        "limited\n"
     );
+    shell.ends("token revoke limited shop-site --yes", 0).await;
     shell
         .ends("token create support --role viewer --namespace shop --logs", 0)
         .await;

@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
 use super::namespace::joined;
+use super::token;
 use crate::{
     CliError, Context,
     args::{
@@ -18,6 +19,7 @@ use crate::{
     client::{Condition, Page, types::SsoRuleView},
     model::{Name, NamePattern, NamespaceName, Role, SsoRuleSpec},
     output::{Row, or_dash, word},
+    prefix::Prefix,
     terminal::{input, units::lifetime},
 };
 
@@ -67,7 +69,7 @@ pub struct AddArgs {
     /// Role of the token that a sign-in returns
     #[arg(long, value_enum, required_unless_present = "agents")]
     role: Option<SsoRole>,
-    /// Limit the token to these namespaces (repeatable)
+    /// Limit the token to these namespaces (repeatable) [default: the default namespace, if there is one]
     #[arg(
         id = "namespace",
         long = "namespace",
@@ -128,6 +130,19 @@ fn condition(text: &str) -> Result<(String, String), String> {
 }
 
 impl AddArgs {
+    /// Limits the rule to the default namespace, or fails.
+    pub(crate) fn enter(&mut self, prefix: &Prefix) -> Result<(), CliError> {
+        let Some(namespace) = prefix.namespace().filter(|_| self.namespaces.is_empty()) else {
+            return Ok(());
+        };
+        match self.role {
+            Some(SsoRole::Operator | SsoRole::Viewer) => token::limit_to(namespace, &mut self.namespaces),
+            Some(SsoRole::Admin) => return Err(token::beyond(namespace, "this role")),
+            None => token::require_within(prefix, &self.agents)?,
+        }
+        Ok(())
+    }
+
     fn spec(self) -> Result<SsoRuleSpec, CliError> {
         let mut claims = BTreeMap::<String, Vec<String>>::new();
         for (name, value) in self.claims {

@@ -4,6 +4,7 @@
 
 use crate::{
     CliCommand, CliError,
+    access::sso::SsoCommand,
     agents::{AgentCommand, checkpoint::CheckpointCommand, emergency::EmergencyCommand},
     client::Client,
     configs::{config::ConfigCommand, secret::SecretCommand},
@@ -107,6 +108,10 @@ impl Prefix {
             CliCommand::Ls(_) | CliCommand::Logs(_) | CliCommand::Status => {}
             CliCommand::Emergency(EmergencyCommand::Stop(_) | EmergencyCommand::Resume { .. }) => {
                 return Ok(Extent::AllNamespaces("an emergency stop"));
+            }
+            CliCommand::Sso(SsoCommand::Add(args)) => return args.enter(self).map(|()| Extent::Cluster),
+            CliCommand::Invite(args) if args.is_for_admin() => {
+                return Ok(Extent::AllNamespaces("an invitation for an admin"));
             }
             CliCommand::AgentApi
             | CliCommand::Backup(_)

@@ -38,6 +38,12 @@ pub struct InviteArgs {
     expires: u64,
 }
 
+impl InviteArgs {
+    pub(crate) fn is_for_admin(&self) -> bool {
+        matches!(self.kind, Invitee::Admin)
+    }
+}
+
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum Invitee {
     /// Up to eight machines that become managers, and also run agents
