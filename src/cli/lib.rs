@@ -37,7 +37,7 @@ mod project;
 mod streams;
 mod terminal;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;
@@ -53,7 +53,11 @@ pub use self::{
     cluster::snapshot::Restore,
     connection::connect::Connect,
 };
-use crate::{client::Client, model::text::escaped, terminal::error::CliError};
+use crate::{
+    client::{ChangeGate, Client},
+    model::text::escaped,
+    terminal::error::CliError,
+};
 
 /// What scripts may rely on, for `quorate help`.
 pub const EXIT_CODES: &str = "\
@@ -349,8 +353,14 @@ async fn dispatch(global: Global, noun: CliCommand, command: &mut clap::Command)
     };
     let target = global.connect.target()?;
     let prefix = global.namespace.resolve(target.context.as_ref())?;
+    let choice = Arc::new(global.connect.choice());
+    // A deployment builds for a long time before its first change.
+    if matches!(&noun, CliCommand::Deploy(asked) if !asked.dry_run) {
+        choice.pass()?;
+    }
+    let client = global.client(&target)?.gated(choice);
     let context = Context {
-        client: Box::pin(prefix.enter(&mut noun, global.client(&target)?)).await?,
+        client: Box::pin(prefix.enter(&mut noun, client)).await?,
         output,
     };
     let list = noun.list();

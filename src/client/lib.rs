@@ -71,6 +71,13 @@ pub struct Client {
     namespace: Option<NamespaceName>,
     /// The `allow` parameter of its changes to agents and checkpoints.
     allow: Option<String>,
+    gate: Option<Arc<dyn ChangeGate>>,
+}
+
+/// Decides whether a client may send a request that changes something.
+pub trait ChangeGate: std::fmt::Debug + Send + Sync {
+    /// An error is returned to the caller, and the request is not sent.
+    fn pass(&self) -> Result<(), ClientError>;
 }
 
 #[derive(Debug)]
@@ -149,6 +156,15 @@ impl Client {
         Self {
             allow: (!dangers.is_empty()).then(|| types::Danger::join(dangers.iter().copied())),
             ..self.clone()
+        }
+    }
+
+    /// Returns the same client, which asks `gate` before each change and each `exec`. A dry run is no change.
+    #[must_use]
+    pub fn gated(self, gate: Arc<dyn ChangeGate>) -> Self {
+        Self {
+            gate: Some(gate),
+            ..self
         }
     }
 

@@ -195,6 +195,7 @@ impl ClientBuilder {
             }),
             namespace: None,
             allow: None,
+            gate: None,
         })
     }
 }

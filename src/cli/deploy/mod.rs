@@ -94,7 +94,7 @@ pub struct DeployArgs {
     watch: bool,
     /// Build the bundles and list the files in the code bundle, but upload and change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
     /// How long to wait for each agent to become healthy
     #[arg(long, value_name = "SPAN", value_parser = lifetime, num_args = 0..=1, require_equals = true, default_value = "15m", default_missing_value = "15m")]
     wait: u64,

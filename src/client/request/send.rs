@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use reqwest::{
     Method, Response,
-    header::{CONTENT_TYPE, HeaderName, HeaderValue},
+    header::{CONTENT_TYPE, HeaderName, HeaderValue, UPGRADE},
 };
 use rustls::{AlertDescription, CertificateError};
 use serde::{Serialize, de::DeserializeOwned};
@@ -120,6 +120,14 @@ impl Outgoing {
         !self.method.is_safe()
     }
 
+    /// Whether it changes the cluster or runs a command in it.
+    fn has_effects(&self) -> bool {
+        let is_dry_run =
+            self.path == "/api/v1/dry-run" || self.query.iter().any(|(name, _)| *name == "dry_run");
+        let is_exec = self.path.ends_with("/exec") && self.headers.iter().any(|(name, _)| *name == UPGRADE);
+        self.changes() && !is_dry_run || is_exec
+    }
+
     pub fn query(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
         self.query.extend(value.map(|value| (name, value.to_string())));
         self
@@ -156,7 +164,12 @@ type InFlight<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 impl Client {
     /// Sends a request to the managers in turn until one answers it.
     pub(crate) fn send<'a>(&'a self, request: &'a Outgoing) -> InFlight<'a, Response> {
-        Box::pin(async move { self.send_in_turn(&self.narrowed(request)).await })
+        Box::pin(async move {
+            if let Some(gate) = self.gate.as_ref().filter(|_| request.has_effects()) {
+                gate.pass()?;
+            }
+            self.send_in_turn(&self.narrowed(request)).await
+        })
     }
 
     /// Limits a request for a list to the client's namespace.

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     CliError, Global,
     args::confirm::ConfirmArgs,
+    client::ChangeGate,
     client::{
         Client, Condition, Page,
         types::{ContainerView, DrainRequest, EngineView},
@@ -143,6 +144,7 @@ pub(super) async fn run(
     request: Request,
     host: Option<&Host>,
 ) -> Result<(), CliError> {
+    global.connect.choice().pass()?;
     let client = global.client(&target)?;
     let machine = Machine::find(&client, &request.runner).await?;
     let name = &machine.runner.name;

@@ -304,3 +304,48 @@ fn what_is_missing_is_a_usage_failure() {
         assert_eq!(client.unwrap_err().exit_code(), error::USAGE);
     }
 }
+
+#[test]
+fn a_change_fails_while_two_sources_name_different_clusters() {
+    let other = dev("other");
+    let choice = |shell: Shell, options: Connect| {
+        let given = Given {
+            options: &options,
+            variable: &|name| shell.variables.get(name).cloned(),
+            here: shell.here.as_ref().map_or(Path::new("/nowhere"), TempDir::path),
+        };
+        let choice = given.choice();
+        (choice.refusal, choice.notice)
+    };
+    let prod = || Shell::default().logged_in(&["prod"]);
+    for (shell, words) in [
+        (prod().beside_a_dev(), "`--context prod` for prod:7400"),
+        (
+            prod().set("QUORATE_DIR", other.path()),
+            "other:7400 (QUORATE_DIR)",
+        ),
+        (
+            prod().set("QUORATE_ENDPOINT", "other:7400"),
+            "`--endpoint other:7400`",
+        ),
+        (
+            prod().set("QUORATE_CONTEXT", "prod").beside_a_dev(),
+            "for here:7400",
+        ),
+    ] {
+        let refusal = choice(shell, Connect::default()).0.unwrap();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    let chosen = choice(prod().beside_a_dev(), in_context("prod"));
+    assert_eq!(chosen, (None, Some("prod:7400 (context prod)".into())));
+    let both = Shell::default().logged_in(&["prod", "staging"]);
+    let chosen = choice(both.set("QUORATE_CONTEXT", "staging"), Connect::default());
+    assert_eq!(chosen, (None, Some("staging:7400 (QUORATE_CONTEXT)".into())));
+    for shell in [
+        prod(),
+        prod().set("QUORATE_ENDPOINT", "prod:7400/"),
+        Shell::default().logged_in(&["here"]).beside_a_dev(),
+    ] {
+        assert_eq!(choice(shell, Connect::default()), (None, None));
+    }
+}

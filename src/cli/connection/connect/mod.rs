@@ -6,6 +6,8 @@
 //! here, which gets its own. An option or a variable that is empty, as scripts and compose files leave them, counts as not
 //! given.
 
+mod choice;
+
 use std::{
     ffi::OsString,
     path::{Path, PathBuf},
@@ -419,5 +421,4 @@ impl Cluster {
 }
 
 #[cfg(test)]
-#[path = "connect_tests.rs"]
 mod tests;
