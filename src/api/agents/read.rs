@@ -121,8 +121,8 @@ impl Named for Agent {
 
 /// List agents
 ///
-/// Sorted by name. Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process
-/// output quoted in reasons.
+/// Sorted by name. Viewers see the names of environment variables, but `(hidden)` in place of their values, of the arguments,
+/// of a health command and of any process output quoted in reasons.
 #[utoipa::path(get, path = "/api/v1/agents", tag = "agents",
     operation_id = "agents.list",
     params(
@@ -137,8 +137,8 @@ pub(crate) async fn list(State(app): State<App>, request: Request) -> Result<Res
 
 /// Get an agent
 ///
-/// Viewers see the names of environment variables, but `(hidden)` in place of their values and of any process output quoted
-/// in reasons.
+/// Viewers see the names of environment variables, but `(hidden)` in place of their values, of the arguments, of a health
+/// command and of any process output quoted in reasons.
 #[utoipa::path(get, path = "/api/v1/agents/{name}", tag = "agents",
     operation_id = "agents.get",
     params(

@@ -1,4 +1,4 @@
-//! What supervisors and scrapers ask, without a token and without secrets in the answers.
+//! The endpoints for supervisors and scrapers. They need no token, and without one they show no names and no version.
 
 use std::time::Duration;
 
@@ -14,6 +14,9 @@ use crate::{App, Routes, security::Action};
 
 /// How long a confirmed read may take before this manager calls itself not ready.
 const READY_WITHIN: Duration = Duration::from_secs(1);
+
+/// The labels with names or the version, as they appear in a series.
+const REVEALING_LABELS: [&str; 2] = ["container=\"", "version=\""];
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: livez, readyz, metrics, openapi, docs, home)
@@ -72,7 +75,8 @@ pub(super) async fn readyz(State(app): State<App>, _: Request) -> Response {
 
 /// Get metrics in the Prometheus text format
 ///
-/// Needs no token. The label `agent` has an agent's name if the request has a token for the whole cluster, and otherwise an alias.
+/// Needs no token. Without a token for the whole cluster, agents and containers have aliases, and the version and the load of
+/// containers and namespaces are omitted.
 #[utoipa::path(get, path = "/metrics", tag = "ops",
     operation_id = "ops.metrics", security(()),
     responses((status = 200, description = "The metrics", content_type = "text/plain")))]
@@ -81,24 +85,35 @@ pub(crate) async fn metrics(State(app): State<App>, request: Request) -> Respons
     let has_token = request.headers().contains_key(header::AUTHORIZATION);
     let sees_names = has_token && app.admit(request, Action::Read).await.is_ok();
     let report = app.monitor().latest();
-    let health = if sees_names {
-        &report.metrics
+    let body = if sees_names {
+        app.render_metrics() + report.metrics.as_str()
     } else {
-        &report.anonymous_metrics
+        anonymous(&app.render_metrics()) + report.anonymous_metrics.as_str()
     };
-    text(
-        StatusCode::OK,
-        "text/plain; version=0.0.4",
-        app.render_metrics() + health.as_str(),
-    )
+    text(StatusCode::OK, "text/plain; version=0.0.4", body)
+}
+
+/// Removes the series that have one of the [`REVEALING_LABELS`].
+fn anonymous(metrics: &str) -> String {
+    let is_revealing = |line: &str| REVEALING_LABELS.iter().any(|label| line.contains(label));
+    let lines = metrics.split_inclusive('\n');
+    lines.filter(|line| !is_revealing(line)).collect()
 }
 
 /// Get this OpenAPI document
+///
+/// Needs no token. `info.version` is the manager's release if the request has one, and otherwise `v1`.
 #[utoipa::path(get, path = "/api/v1/openapi.json", tag = "ops",
     operation_id = "ops.openapi", security(()),
     responses((status = 200, description = "OpenAPI 3.1", content_type = "application/json")))]
-pub(crate) async fn openapi(State(app): State<App>, _: Request) -> Response {
-    text(StatusCode::OK, "application/json", app.openapi())
+pub(crate) async fn openapi(State(app): State<App>, request: Request) -> Response {
+    let has_token = request.headers().contains_key(header::AUTHORIZATION);
+    if has_token && app.admit_scoped(request, Action::Read).await.is_ok() {
+        return text(StatusCode::OK, "application/json", app.openapi());
+    }
+    let release = concat!(r#""version":""#, env!("CARGO_PKG_VERSION"), '"');
+    let document = String::from_utf8_lossy(&app.openapi()).replacen(release, r#""version":"v1""#, 1);
+    text(StatusCode::OK, "application/json", document)
 }
 
 /// Get the home page

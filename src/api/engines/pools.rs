@@ -70,6 +70,7 @@ impl Resource for Pool {
         spec.registry_secret = None;
         spec.volumes.clear();
         spec.env.clear();
+        spec.command.truncate(1);
     }
 
     fn key(&self) -> PoolId {
@@ -81,8 +82,9 @@ impl Resource for Pool {
     }
 
     fn veil(view: &mut PoolView) {
-        let env = &mut Arc::make_mut(&mut view.spec).env;
-        env.values_mut().for_each(|value| HIDDEN.clone_into(value));
+        let spec = Arc::make_mut(&mut view.spec);
+        let values = spec.env.values_mut().chain(spec.command.iter_mut().skip(1));
+        values.for_each(|value| HIDDEN.clone_into(value));
     }
 }
 

@@ -103,11 +103,18 @@ mod tests {
     fn the_cache_gets_no_environments() {
         let mut bench = StateFixture::new();
         let secret = ("PASSWORD".to_owned(), "swordfish".to_owned());
-        bench.deploy(1, |spec| spec.env = [secret].into()).unwrap();
+        let check = serde_json::json!({"kind": "exec", "command": ["redis-cli", "-a", "swordfish"]});
+        let deployed = bench.deploy(1, |spec| {
+            spec.env = [secret].into();
+            spec.args = vec!["--requirepass".into(), "swordfish".into()];
+            spec.health = serde_json::from_value(check).unwrap();
+        });
+        deployed.unwrap();
         let state = &bench.state;
         let agent = state.agent(AgentId(1)).unwrap();
         let shown = String::from_utf8(ApiShapes.agent(state, agent)).unwrap();
         assert!(shown.contains(r#""PASSWORD":"(hidden)""#), "{shown}");
+        assert!(!shown.contains("swordfish"), "{shown}");
         assert_eq!(agent.spec.env["PASSWORD"], "swordfish", "the state has it");
     }
 }

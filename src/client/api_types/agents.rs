@@ -58,12 +58,12 @@ pub struct AgentView {
     pub replicas: Vec<ReplicaView>,
     /// When the agent was deployed.
     pub deployed_at: Timestamp,
-    /// The agent's spec. The values in `env` are `(hidden)` unless the caller may change agents.
+    /// The agent's spec. The values in `env`, the arguments and the health command are `(hidden)` unless the caller may change agents.
     pub spec: Arc<AgentSpec>,
 }
 
 impl AgentView {
-    /// Leaves of its environment only the names: values may be secrets.
+    /// Hides the values in its spec that may be secrets.
     pub fn hide_environment(&mut self) {
         hide_environment(&mut self.spec);
     }
@@ -89,9 +89,9 @@ impl AgentView {
         reasons.any(|reason| quotes_output(reason))
     }
 
-    /// Whether there is an environment to hide.
+    /// Whether [`Self::hide_environment`] has anything to hide.
     pub fn has_environment(&self) -> bool {
-        !self.spec.env.is_empty() || has_driver_options(&self.spec) || self.spec.last_deploy.is_some()
+        has_values(&self.spec)
     }
 }
 
@@ -229,29 +229,46 @@ pub struct GenerationView {
     pub spec: Arc<AgentSpec>,
 }
 
-fn has_driver_options(spec: &AgentSpec) -> bool {
+fn has_values(spec: &AgentSpec) -> bool {
     let mut mounts = spec.container.iter().flat_map(|container| &container.mounts);
-    mounts.any(|mount| !mount.driver_opts.is_empty())
+    let mut checks = spec.health.iter();
+    !spec.env.is_empty()
+        || !spec.args.is_empty()
+        || spec.last_deploy.is_some()
+        || mounts.any(|mount| !mount.driver_opts.is_empty())
+        || checks.any(|check| !check.command.is_empty() || check.path.iter().any(|path| path.contains('?')))
 }
 
-/// Hides the values of a spec's environment and of its volumes' options, which may be passwords.
+/// Hides the parts of a spec that may have passwords: the values of variables and of volumes' options, the arguments, and the
+/// command or the query of the health check.
 pub fn hide_environment(spec: &mut Arc<AgentSpec>) {
+    if !has_values(spec) {
+        return;
+    }
+    let spec = Arc::make_mut(spec);
     // Its digests would let a viewer test guesses of a password.
-    if spec.last_deploy.is_some() {
-        Arc::make_mut(spec).last_deploy = None;
+    spec.last_deploy = None;
+    let mounts = spec
+        .container
+        .iter_mut()
+        .flat_map(|container| &mut container.mounts);
+    let options = mounts.flat_map(|mount| mount.driver_opts.values_mut());
+    spec.env
+        .values_mut()
+        .chain(options)
+        .for_each(|value| HIDDEN.clone_into(value));
+    hide_words(&mut spec.args);
+    if let Some(check) = &mut spec.health {
+        hide_words(&mut check.command);
+        if let Some((path, _)) = check.path.as_ref().and_then(|path| path.split_once('?')) {
+            check.path = Some(format!("{path}?{HIDDEN}"));
+        }
     }
-    if !spec.env.is_empty() || has_driver_options(spec) {
-        let spec = Arc::make_mut(spec);
-        let mounts = spec
-            .container
-            .iter_mut()
-            .flat_map(|container| &mut container.mounts);
-        let options = mounts.flat_map(|mount| mount.driver_opts.values_mut());
-        spec.env
-            .values_mut()
-            .chain(options)
-            .for_each(|value| HIDDEN.clone_into(value));
-    }
+}
+
+fn hide_words(words: &mut Vec<String>) {
+    words.truncate(1);
+    words.fill(HIDDEN.to_owned());
 }
 
 /// A request to change the number of replicas.

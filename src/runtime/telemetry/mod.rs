@@ -85,7 +85,7 @@ names! {
     gauge DISK_FREE = "quorate_disk_free_bytes", Bytes, "Free space available to this manager on the disk of its data directory.";
     gauge DISK_SIZE = "quorate_disk_size_bytes", Bytes, "Size of the disk that holds this manager's data directory.";
     gauge HAS_ROOM = "quorate_has_room", Count, "0 while this manager is too low on disk space or memory to accept more data, else 1.";
-    gauge BUILD_INFO = "quorate_build_info", Count, "Always 1. `version` is the release, and `cluster_version` is the highest cluster version that it supports.";
+    gauge BUILD_INFO = "quorate_build_info", Count, "Always 1. `version` is the release, and `cluster_version` is the highest cluster version that it supports. It is reported only to a request with a token.";
     counter DIGESTS = "quorate_digests_total", Count, "Batches of runner heartbeats that this manager sent to the leader.";
     counter DIGEST_BYTES = "quorate_digest_bytes_total", Bytes, "Bytes of heartbeat batches that this manager sent to the leader, excluding framing and TLS.";
     gauge SESSIONS = "quorate_sessions", Count, "Open runner sessions on this manager.";

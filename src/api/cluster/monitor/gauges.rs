@@ -12,13 +12,13 @@ use crate::{
 /// The most series of one gauge. The worst objects come first, so the limit never keeps an alert from firing.
 const MAX_SERIES: usize = 100;
 
-/// A stable label that reveals neither the name nor the id of an agent, which may belong to another team than the reader.
-fn alias(id: AgentId) -> String {
+/// A stable label that reveals neither the name nor the id of an object, which may belong to another team than the reader.
+fn alias(id: impl Display) -> String {
     let hash = digest::of(id.to_string().as_bytes()).map(|blob| blob.id.to_string());
     format!("hidden-{:.12}", hash.unwrap_or_default())
 }
 
-/// `counts` has the number of problems for each check. Unless `has_names` is set, agents are labelled with aliases.
+/// `counts` has the number of problems for each check. Unless `has_names` is set, agents and containers are labelled with aliases.
 pub(super) fn render(
     state: &State,
     problems: &Problems,
@@ -78,7 +78,16 @@ pub(super) fn render(
         &mut text,
         health::DISK_FULL,
         "container",
-        full.map(|one| (&one.name, 1)),
+        full.map(|one| {
+            (
+                if has_names {
+                    one.name.to_string()
+                } else {
+                    alias(one.id)
+                },
+                1,
+            )
+        }),
     );
     // A namespace has no id that could take the place of its name.
     if has_names {

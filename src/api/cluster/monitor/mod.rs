@@ -69,7 +69,7 @@ pub(crate) struct Report {
     pub(super) checks: Vec<Check>,
     /// The gauges in the text format of Prometheus.
     pub(super) metrics: String,
-    /// The same with ids in place of the agents' names.
+    /// The same with aliases in place of names.
     pub(super) anonymous_metrics: String,
 }
 
