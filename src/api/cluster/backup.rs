@@ -19,7 +19,7 @@ use crate::{
     backups::{Caller, Snapshots},
     command::{BackupCommand, ClusterCommand, Command},
     http::{Code, Problem, precondition},
-    model::{BackupDestination, BackupRecords, Timestamp},
+    model::{BackupDestination, BackupRecords, TO_RESUME, Timestamp},
     openapi::parameters::{Fresh, Keyed},
     request::freshness::READ,
     security::Action,
@@ -147,6 +147,17 @@ fn problem_of(records: &BackupRecords, destination: &BackupDestination) -> Optio
     Some(format!(
         "old backups in {place} cannot be deleted (set `backups.keep` to 0 if that is intended): {error}"
     ))
+}
+
+/// A warning while a restored cluster leaves the original's destinations alone. A suspended backup also fails its own check.
+pub(super) fn restore_check(state: &state::State) -> Option<Check> {
+    let suspended = state.settings().suspended()?;
+    Some(Check {
+        name: "restore".into(),
+        healthy: true,
+        warning: true,
+        detail: format!("this cluster was restored, so these are suspended: {suspended}; {TO_RESUME}"),
+    })
 }
 
 /// One health check for each destination.

@@ -48,6 +48,7 @@ pub(crate) fn health_of(
     checks.extend(blobs_checks(state));
     checks.extend(saves_checks(state));
     checks.extend(super::backup::checks(state));
+    checks.extend(super::backup::restore_check(state));
     checks.push(clocks_check(status));
     checks.extend(engines_checks(state));
     checks.extend(adoption_checks(managers));

@@ -49,6 +49,11 @@ pub enum SaveError {
     NoRoom { dir: PathBuf, free: u64, needed: u64 },
     #[error("the stored backup differs from the data that was written: check the storage")]
     Mismatch,
+    #[error(
+        "backups are suspended, because this cluster was restored: {}",
+        crate::model::TO_RESUME
+    )]
+    Suspended,
 }
 
 fn advice(error: &io::Error) -> &'static str {

@@ -30,7 +30,7 @@ use self::{order::Issuer, plan::Settings};
 use crate::{
     config::ManagerConfig,
     consensus::Consensus,
-    model::{CertificateState, HostName, Timestamp},
+    model::{CertificateState, HostName, Suspended, Timestamp},
     security::Keyring,
     state::State,
     task::spawn_boxed,
@@ -62,7 +62,7 @@ pub async fn run(consensus: Consensus, keyring: Arc<Keyring>, config: watch::Rec
         let current = Arc::clone(&config.borrow());
         let (term, settings) = (leadership.borrow().map(|one| one.term), Settings::of(&current));
         show(&consensus.objects(), &current);
-        let Some(term) = term else {
+        let Some(term) = term.filter(|_| !consensus.objects().settings().suspends(Suspended::Acme)) else {
             leading = None;
             continue;
         };

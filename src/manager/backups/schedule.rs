@@ -26,7 +26,7 @@ use crate::{
     consensus::{Consensus, DEADLINE},
     model::{
         BackupDestination, BackupFailure, BackupFile, BackupKind, BackupPlan, BackupReport, BackupUpload,
-        Revision, Timestamp, error_chain, text::sanitize,
+        Revision, Suspended, Timestamp, error_chain, text::sanitize,
     },
     security::{Keyring, backup::Seal},
     state::State,
@@ -89,7 +89,8 @@ impl Scheduler {
         }
     }
 
-    /// A destination that last failed before the revision `reconfigured` is retried without a delay.
+    /// A destination that last failed before the revision `reconfigured`, or before a change of the cluster's settings, is retried
+    /// without a delay.
     async fn follow(&self, config: &ManagerConfig, reconfigured: Revision) {
         loop {
             for kind in BackupKind::ALL {
@@ -104,7 +105,8 @@ impl Scheduler {
                     self.propose(BackupCommand::Plan(plan)).await;
                 } else if let Some(destination) = records.destination(kind)
                     && (records.is_due(destination, signing_ca(&state), now())
-                        || (destination.failures > 0 && destination.attempted() < reconfigured))
+                        || (destination.failures > 0
+                            && destination.attempted() < reconfigured.max(state.settings().version)))
                 {
                     Box::pin(self.attempt(config, &state, destination)).await;
                 }
@@ -151,6 +153,11 @@ impl Scheduler {
         snapshot: Snapshot,
     ) -> Result<BackupFile, SaveError> {
         let (backups, at) = (&config.backups, now());
+        // The default directory belongs to this manager's data directory, so the original does not use it.
+        let is_shared = destination.kind == BackupKind::S3 || backups.dir.is_some();
+        if is_shared && state.settings().suspends(Suspended::Backups) {
+            return Err(SaveError::Suspended);
+        }
         let name = BackupName::new(at, state.cluster_id().unwrap_or_default(), state.revision());
         let seal = Seal::for_recipients(&backups.recipients)?;
         let access = S3Access::of_settings(&backups.s3).filter(|_| destination.kind == BackupKind::S3);

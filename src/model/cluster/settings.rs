@@ -10,6 +10,40 @@ use crate::{Revision, Sealed, encoding::named::named};
 /// part of a manager's own configuration.
 pub const READMIT_SETTING: &str = "runners.readmit";
 
+/// The setting that lists what a restored cluster leaves alone, because the original may still be using it. A restore writes it,
+/// and an admin removes it. It is not part of a manager's own configuration.
+pub const SUSPENDED_SETTING: &str = "restore.suspended";
+
+/// The next step for everything that is suspended.
+pub const TO_RESUME: &str = "if this cluster has replaced the original for good, run `quorate cluster settings --unset restore.suspended`";
+
+/// Something outside the cluster that a restored copy would share with its original.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Suspended {
+    /// The bucket and `backups.dir`.
+    Backups,
+    /// The account and the rate limits at the ACME server.
+    Acme,
+    /// The streams, from which the original would deliver this cluster's messages.
+    JetStream,
+    /// The containers on Docker Engines. A pool removes those that it does not know.
+    Engines,
+}
+
+impl Suspended {
+    pub const ALL: [Self; 4] = [Self::Backups, Self::Acme, Self::JetStream, Self::Engines];
+
+    /// Its word in the comma-separated value of [`SUSPENDED_SETTING`].
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Backups => "backups",
+            Self::Acme => "acme",
+            Self::JetStream => "jetstream",
+            Self::Engines => "engines",
+        }
+    }
+}
+
 /// The stored settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -21,6 +55,18 @@ pub struct ClusterSettings {
 }
 
 named!(ClusterSettings, omit & []);
+
+impl ClusterSettings {
+    /// The value of [`SUSPENDED_SETTING`].
+    pub fn suspended(&self) -> Option<&str> {
+        self.values.get(SUSPENDED_SETTING)?.as_deref()
+    }
+
+    pub fn suspends(&self, what: Suspended) -> bool {
+        let mut words = self.suspended().unwrap_or_default().split(',');
+        words.any(|word| word == what.word())
+    }
+}
 
 /// A change of one cluster setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use super::peer_queries::Local;
 use crate::{
     config::{LocalLayers, ManagerConfig},
     consensus::Consensus,
-    model::{ObjectKind, READMIT_SETTING, Revision, SettingsReport, Tables, error_chain},
+    model::{ObjectKind, READMIT_SETTING, Revision, SUSPENDED_SETTING, SettingsReport, Tables, error_chain},
     security::Keyring,
     state::State,
     task::spawn_boxed,
@@ -64,7 +64,10 @@ impl SettingsFollower {
         let Some(layers) = &self.layers else {
             let keys = state.settings().values.keys();
             self.report(SettingsReport {
-                overridden: keys.filter(|key| *key != READMIT_SETTING).cloned().collect(),
+                overridden: keys
+                    .filter(|key| *key != READMIT_SETTING && *key != SUSPENDED_SETTING)
+                    .cloned()
+                    .collect(),
                 ..SettingsReport::default()
             });
             return Some(version);

@@ -139,5 +139,9 @@ async fn ask_and_restore(
         "manager {id} is the only manager of cluster {cluster}, with all changes up to revision {revision}"
     );
     println!("next: start this manager with the same configuration, and join new managers");
+    println!(
+        "it does not write to the original's bucket and other destinations: {}",
+        crate::model::TO_RESUME
+    );
     Ok(end::OK)
 }

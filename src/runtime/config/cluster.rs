@@ -8,7 +8,7 @@ use super::{
     ConfigError, ManagerConfig, Origin, Problem,
     layers::{LocalLayers, has_key},
 };
-use crate::model::READMIT_SETTING;
+use crate::model::{READMIT_SETTING, SUSPENDED_SETTING, Suspended};
 
 /// The sections that all managers should agree on.
 const SECTIONS: [&str; 5] = ["acme", "adoption", "backups", "gateway", "telemetry"];
@@ -37,13 +37,14 @@ fn is_storable(key: &str) -> bool {
 }
 
 pub fn is_known_setting(key: &str) -> bool {
-    key == READMIT_SETTING || (is_storable(key) && has_key::<ManagerConfig>(key))
+    [READMIT_SETTING, SUSPENDED_SETTING].contains(&key) || (is_storable(key) && has_key::<ManagerConfig>(key))
 }
 
 /// The settings that are a layer of the managers' configuration.
 fn layer_of(settings: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut layer = settings.clone();
     layer.remove(READMIT_SETTING);
+    layer.remove(SUSPENDED_SETTING);
     layer
 }
 
@@ -59,6 +60,12 @@ pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), Conf
                 return None;
             }
             "must be `auto` or `manual`".to_owned()
+        } else if key == SUSPENDED_SETTING {
+            let known = Suspended::ALL.map(Suspended::word);
+            if value.split(',').all(|word| known.contains(&word)) {
+                return None;
+            }
+            format!("must be some of `{}`", known.join(","))
         } else if !SECTIONS.contains(&section(key)) {
             format!(
                 "is not a cluster setting; the cluster stores the sections {}, and `{READMIT_SETTING}`",
@@ -208,6 +215,7 @@ mod tests {
             ("gateway.domain", long.as_str(), "limited to"),
             ("adoption.binary", "/bin/sh", "own configuration"),
             ("runners.readmit", "yes", "`auto` or `manual`"),
+            ("restore.suspended", "backup", "some of `backups,"),
             ("data_dir", "/tmp", "not a cluster setting"),
         ] {
             let error = validate_settings(&stored(&[(key, value)])).unwrap_err();

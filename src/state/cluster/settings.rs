@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     Decision, State,
     command::{Outcome, Precondition, Rejection},
-    model::{ClusterSettings, Name, Revision, Sealed, Secret, SettingChange},
+    model::{ClusterSettings, Name, Revision, SUSPENDED_SETTING, Sealed, Secret, SettingChange, Suspended},
 };
 
 impl State {
@@ -77,6 +77,16 @@ impl State {
         };
         self.system_secrets.insert(name.clone(), Arc::new(secret));
         Ok(Outcome::Done)
+    }
+
+    /// Suspends these in a state that is being restored, and that no manager has loaded yet.
+    pub fn suspend_at_restore(&mut self, all: impl Iterator<Item = Suspended>) {
+        let words: Vec<_> = all.map(Suspended::word).collect();
+        let settings = Arc::make_mut(&mut self.settings);
+        settings
+            .values
+            .insert(SUSPENDED_SETTING.to_owned(), Some(words.join(",")));
+        settings.version = self.revision;
     }
 
     pub fn settings(&self) -> &Arc<ClusterSettings> {

@@ -49,12 +49,19 @@ class Restore(S3Test):
         epoch = self.get("agents/web")["epoch"]
 
         self.destroy_managers()
+        original = self.s3.objects("prod/eu")
         self.assertIn("SignatureDoesNotMatch", self.restore(url, code=1, **wrong))
         said = self.restore("s3://backups/prod/eu", AWS_ENDPOINT_URL=f"https://localhost:{TLS_PORT}", **CREDENTIALS)
         self.assertIn(f"revision {saved['revision']}\n", said)
         self.wait_for_process("web", epoch)
         self.quorate("agent checkpoint get shop --out restored")
         self.assertTrue((self.cluster.home / "restored").read_bytes() == checkpoint)
+
+        # It might be a trial, so it leaves the bucket alone until an admin says otherwise.
+        self.assertIn("backups are suspended", self.quorate("backup now", code=1))
+        self.assert_failure_is_shown("s3", "--unset restore.suspended")
+        self.assertEqual(self.s3.objects("prod/eu"), original)
+        self.quorate("cluster settings --unset restore.suspended")
         self.assertIn(self.get("cluster/status")["cluster_id"], self.saved_after("s3", saved["revision"])["file"])
         self.quorate("backup s3 --remove")
         until("S3 is no longer used", lambda: not self.destination("s3"))

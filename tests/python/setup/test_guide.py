@@ -190,6 +190,7 @@ class Guide(unittest.TestCase):
 
         until("the worker has rejoined", is_back)
         me.run("for m in m1 m2 m4; do quorate leave $m || exit; done")
+        me.run("quorate cluster settings --unset restore.suspended")
         until("the cluster is healthy", lambda: me.try_run("quorate cluster health").returncode == 0)
         self.assertTrue(self.serves("m5"))
 

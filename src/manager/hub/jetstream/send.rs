@@ -11,6 +11,7 @@ use crate::{
         Address, HubCaller, HubError, HubErrorKind, MAX_BATCH, MAX_INLINE_BYTES, MailboxId, Message,
         MessageKind, MessagePriority, OutgoingMessage, SendAck, Topic, first_number_of,
     },
+    model::{Suspended, TO_RESUME},
     state::{ResolvedCaller, State},
 };
 
@@ -56,6 +57,10 @@ impl NatsStream {
         who: &ResolvedCaller,
         posts: &'a [OutgoingMessage],
     ) -> Result<Signed<'a>, HubError> {
+        if state.settings().suspends(Suspended::JetStream) {
+            let why = format!("this cluster was restored, and does not write to it; {TO_RESUME}");
+            return Err(self.settings.unfit(why));
+        }
         let (mut signed, mut size, now) = (Signed::default(), 0, SystemTime::now().into());
         for post in posts {
             let checked = who
