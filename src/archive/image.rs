@@ -7,7 +7,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use flate2::{Compression, write::GzEncoder};
+use flate2::{Compression, bufread::MultiGzDecoder, write::GzEncoder};
 use serde::Deserialize;
 use tar::{Archive, EntryType};
 
@@ -109,6 +109,29 @@ impl SavedImage {
         let layers = manifest.layers.iter().flatten().map(|path| find(path));
         let layers = layers.collect::<io::Result<_>>()?;
         Ok(Self { file, config, layers })
+    }
+
+    /// Passes the files of a layer to `search`, and returns its first result with the file's path.
+    pub fn find_in_layer<T>(
+        &self,
+        layer: Extent,
+        search: impl Fn(&Path, &mut dyn Read) -> io::Result<Option<T>>,
+    ) -> io::Result<Option<(PathBuf, T)>> {
+        let mut from = BufReader::with_capacity(256 << 10, content(&self.file, layer)?);
+        let plain: Box<dyn Read + '_> = match from.fill_buf()? {
+            [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(from)),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(from)?),
+            _ => Box::new(from),
+        };
+        let mut archive = Archive::new(plain);
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let path = normalized(&entry.path()?);
+            if let Some(found) = search(&path, &mut entry)? {
+                return Ok(Some((path, found)));
+            }
+        }
+        Ok(None)
     }
 
     /// Writes a layer compressed with gzip, which every engine can load. A plain layer must have the SHA-256 `expected`. One

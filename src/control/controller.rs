@@ -17,16 +17,20 @@ use super::{
         adopt_sightings::Sightings,
         discover, images, pool, scan,
     },
-    migrations,
+    migrations, secrets,
 };
 use crate::{
     consensus::Leadership,
     engine::EngineAccess,
+    model::Suspended,
     task::{SpawnBoxed, spawn_boxed},
 };
 
 /// How long after a loop's panic all of them start again.
 const AFTER_PANIC: Duration = Duration::from_secs(1);
+
+/// How often a restored cluster checks whether it may use the engines.
+const WHILE_SUSPENDED: Duration = Duration::from_secs(1);
 
 /// The adopter of the current settings; `None` while adoption is disabled.
 pub type CurrentAdopter = watch::Receiver<Option<Arc<Adopter>>>;
@@ -99,6 +103,9 @@ async fn adopt_and_scale<R: StateHandle>(
     sightings: Arc<Sightings>,
     term: u64,
 ) {
+    while replica.state().settings().suspends(Suspended::Engines) {
+        sleep(WHILE_SUSPENDED).await;
+    }
     loop {
         let adopter = current.borrow_and_update().clone();
         let (access, unseal, read_bundle) = (
@@ -143,6 +150,7 @@ async fn follow<R: StateHandle>(replica: R, deps: Deps, adopter: CurrentAdopter)
             }
             loops.spawn_boxed(containers::run(replica.clone(), deps.forget_stopped));
             loops.spawn_boxed(bundles::run(replica.clone()));
+            loops.spawn_boxed(secrets::run(replica.clone()));
             loops.spawn_boxed(migrations::run(replica.clone(), deps.rebalancing));
             loops.spawn_boxed(images::run(replica.clone(), deps.engines.clone()));
             let sightings = Arc::<Sightings>::default();

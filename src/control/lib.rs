@@ -36,6 +36,7 @@ mod bundles;
 mod containers;
 mod controller;
 mod migrations;
+mod secrets;
 
 use std::sync::Arc;
 

@@ -92,6 +92,7 @@ pub use cluster::telemetry::*;
 pub use cluster::versions::*;
 pub use configs::config::*;
 pub use configs::input::*;
+pub use configs::secret_env::*;
 pub use containers::capacity::*;
 pub use containers::container::*;
 pub use containers::host_info::*;

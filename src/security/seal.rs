@@ -47,6 +47,11 @@ impl Keyring {
         let length = value.map_err(|_| refused("it is damaged"))?.len();
         Ok(Bytes::from_owner(bytes).slice(..length))
     }
+
+    /// Whether this manager has received the key of a sealed value.
+    pub fn has_key_of(&self, sealed: &Sealed) -> bool {
+        self.find(sealed.key).is_some()
+    }
 }
 
 fn key(ca: &Ca) -> Result<LessSafeKey, SecurityError> {

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use quorate::dev::docker::docker;
 use quorate_archive::Packer;
-use quorate_model::{BundleId, MAX_BUNDLE_BYTES, digest};
+use quorate_model::{BundleId, MAX_BUNDLE_BYTES, SecretVariable, digest};
 use serde_json::json;
 
 use crate::{stage::Stage, support::Cluster};
@@ -97,8 +97,12 @@ async fn a_compose_service_runs_in_its_image_and_follows_its_file() {
     assert_eq!(stage.ok(&format!("diff {first}")).await, "");
 
     let second = format!("{first} --env-file shop/other.env");
-    let expected = "agent shop-web\n- env.WHO: \"world\"\n+ env.WHO: \"$you\"\n";
-    assert_eq!(differences(stage, &second).await, expected);
+    let expected = "agent shop-web\n- env.WHO: \"world\"\n+ env.WHO: \"quorate-secret:shop-web.";
+    let found = differences(stage, &second).await;
+    assert!(
+        found.starts_with(expected) && found.lines().count() == 3,
+        "{found}"
+    );
     stage.ok(&format!("apply {second} --wait")).await;
     prints("hello, $you").await;
 }
@@ -134,7 +138,12 @@ async fn apply_and_update_keep_uploaded_code_unless_told_otherwise() {
         .await;
     stage.ok("agent update app --env-file two.env --state-dir").await;
     let changed = spec().await;
-    assert_eq!((changed.replicas, changed.env["COUNT"].as_str()), (2, "2"));
+    assert_eq!(changed.replicas, 2);
+    assert!(
+        SecretVariable::parse(&changed.env["COUNT"])
+            .unwrap()
+            .has_value("2")
+    );
     assert!(changed.has_state_dir());
     assert_eq!(
         (&changed.bundles, &changed.constraints),

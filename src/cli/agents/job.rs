@@ -21,6 +21,7 @@ use crate::{
     connection::timeouts::{self, patiently},
     interrupt::{self, Interrupts},
     model::{AgentKind, AgentSpec, AgentState, Desired, FilesPolicy, Name, text::escaped},
+    project::credentials::env::SecretEnv,
     terminal::units::lifetime,
 };
 
@@ -73,7 +74,11 @@ pub(super) async fn run(context: &Context, asked: Run) -> Result<(), CliError> {
     let mut interrupts = Interrupts::catch()
         .map_err(|error| CliError::local(format!("cannot handle signals: {error}"), "nothing was started"))?;
     let permission = replace::permission(asked.allow, &asked.spec)?;
-    let mut launching = pin!(async { launch(client, &spec, &permission).await.map(drop) });
+    let mut launching = pin!(async {
+        launch(client, &spec, &fields.secret_env, &permission)
+            .await
+            .map(drop)
+    });
     let early = tokio::select! {
         launched = &mut launching => launched.map(|()| None)?,
         signal = interrupts.next() => Some(signal),
@@ -118,10 +123,11 @@ async fn unless_interrupted(
 pub(crate) async fn launch(
     client: &Client,
     spec: &AgentSpec,
+    secret_env: &SecretEnv,
     permission: &Permission,
 ) -> Result<Submitted, CliError> {
     let name = &spec.name;
-    let submission = Submission::prepare(client, Source::Job(spec.clone()), None).await?;
+    let submission = Submission::prepare(client, Source::Job(spec.clone(), secret_env.clone()), None).await?;
     let known = submission.agent().cloned();
     if let Some(known) = &known
         && (known.spec.kind != AgentKind::Job

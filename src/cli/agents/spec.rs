@@ -12,6 +12,7 @@ use crate::{
     prefix::Prefix,
     project::{
         compose::is_compose,
+        credentials::env::SecretEnv,
         options::SpecFlags,
         spec::{
             Fields, documents,
@@ -59,7 +60,7 @@ pub struct SpecArgs {
     /// Set an environment variable (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     pub(crate) env: Vec<(String, String)>,
-    /// Set environment variables from a file of NAME=VALUE lines; `-` reads standard input. --env overrides them (repeatable)
+    /// Set environment variables from a file of NAME=VALUE lines, stored as secrets; `-` reads standard input. --env overrides them (repeatable)
     #[arg(long, value_name = "FILE")]
     pub(crate) env_file: Vec<PathBuf>,
     /// Provide a secret: `NAME` as a file in $QUORATE_SECRETS, or `NAME=VARIABLE` as an environment variable
@@ -349,6 +350,7 @@ impl SpecFlags for SpecArgs {
         fields
             .patches
             .extend((!env.is_empty()).then(|| json!({"env": env})));
+        fields.secret_env = SecretEnv::new(env);
         fields.patches.extend(self.flags()?);
         Ok(fields.prefixed(&self.prefix))
     }

@@ -69,7 +69,7 @@ impl Plan {
         let config = ImageConfig::of(&image)?;
         for draft in &mut self.drafts {
             config.complete(draft)?;
-            if let Some(warning) = env_files::outside_image(&self.root, draft) {
+            if let Some(warning) = env_files::outside_image(&self.root, &self.recipe, draft) {
                 eprintln!("warning: {}", escaped(&warning));
             }
             for (field, value) in &draft.inferred {

@@ -65,7 +65,7 @@ impl Release {
         drafts: Vec<&mut Draft>,
         args: &DeployArgs,
     ) -> Result<(), CliError> {
-        run_job(client, &self.job, args).await?;
+        run_job(client, self, args).await?;
         let has_database = has_changed_database(client, &self.job).await?;
         let output = match &self.input {
             _ if has_database == Some(true) => Output::Local,
@@ -188,7 +188,8 @@ async fn has_changed_database(client: &Client, job: &AgentSpec) -> Result<Option
     Ok(None)
 }
 
-async fn run_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Result<(), CliError> {
+async fn run_job(client: &Client, release: &Release, args: &DeployArgs) -> Result<(), CliError> {
+    let spec = &release.job;
     let name = &spec.name;
     let earlier = find(client, name).await?;
     let is_ours = |job: &AgentView| {
@@ -209,7 +210,13 @@ async fn run_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Result
         remove_job(client, spec, args).await?;
     }
     eprintln!("running the release command as job {name}");
-    let mut started = Box::pin(job::launch(client, spec, &args.permission()?)).await?;
+    let mut started = Box::pin(job::launch(
+        client,
+        spec,
+        &release.secret_env,
+        &args.permission()?,
+    ))
+    .await?;
     // Only the managers know whether the spec is a new generation, because they complete it.
     started.generation = client.agent(name).await?.generation;
     started.revision = 0;

@@ -5,6 +5,7 @@
 
 pub(crate) mod bundles;
 pub(crate) mod compose;
+pub(crate) mod credentials;
 pub(crate) mod directory;
 pub(crate) mod dockerfile;
 pub(crate) mod drafts;

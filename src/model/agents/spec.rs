@@ -32,7 +32,7 @@ pub struct AgentSpec {
     #[serde(default)]
     #[schema(max_items = 256)]
     pub args: Vec<String>,
-    /// Environment variables, added to those of the container.
+    /// Environment variables, added to those of the container. The value of one from an environment file is a reference to a secret.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
     /// The working directory. With `bundles`, it is relative to the code's directory, which is also the default. Otherwise it
@@ -320,6 +320,9 @@ impl AgentSpec {
             || self.mentions_kept_image()
         {
             return 5;
+        }
+        if !self.env_secrets().is_empty() {
+            return crate::SECRET_ENV_SINCE;
         }
         crate::Versions::FLOOR
     }

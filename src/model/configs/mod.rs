@@ -2,3 +2,4 @@
 
 pub(super) mod config;
 pub(super) mod input;
+pub(super) mod secret_env;

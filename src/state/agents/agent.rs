@@ -316,7 +316,7 @@ impl Index {
         self.note_image(agent);
         self.note_schedule(agent);
         self.readers
-            .extend(agent.spec.inputs().map(|(key, _)| (key, agent.id)));
+            .extend(agent.spec.needed_inputs().map(|key| (key, agent.id)));
         if agent
             .rollout
             .as_ref()
@@ -340,7 +340,7 @@ impl Index {
         self.unpin_bundles(agent);
         self.forget_image(agent);
         self.forget_schedule(agent);
-        for (key, _) in agent.spec.inputs() {
+        for key in agent.spec.needed_inputs() {
             self.readers.remove(&(key, agent.id));
         }
         self.rolling.remove(&agent.id);

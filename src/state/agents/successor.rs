@@ -38,10 +38,10 @@ impl State {
         outdated: &[Arc<Placement>],
         now: Timestamp,
     ) -> Option<(usize, String)> {
-        if let Some((key, _)) = agent
+        if let Some(key) = agent
             .spec
-            .inputs()
-            .find(|(key, _)| self.input_version(key).is_none())
+            .needed_inputs()
+            .find(|key| self.input_version(key).is_none())
         {
             return Some((0, format!("{key} does not exist")));
         }

@@ -1,6 +1,7 @@
 //! `quorate deploy` and `quorate init`, from a directory to a process in a container.
 
 mod conflicts;
+mod credentials;
 mod dangers;
 mod data;
 pub mod laptop;

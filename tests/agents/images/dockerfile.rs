@@ -209,3 +209,54 @@ async fn an_image_is_built_for_the_clusters_architecture() {
     assert!(succeeded, "{said}");
     stage.running("site").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, Docker"]
+async fn an_image_gets_no_credentials_from_its_context() {
+    let fixture = Fixture::new().await;
+    let Fixture { stage, label, .. } = &fixture;
+    let project = stage.cluster.bundle().join("site");
+    fs::create_dir(&project).unwrap();
+    fs::copy("/bin/busybox", project.join("busybox")).unwrap();
+    let write = |name: &str, text: &str| fs::write(project.join(name), text).unwrap();
+    let token = fs::read_to_string(stage.cluster.bundle().join("admin.token")).unwrap();
+    let dockerfile = format!(
+        "FROM scratch\nLABEL {label}\nCOPY . /app/\nRUN [\"/app/busybox\", \"ls\", \"-Am\", \"/app\"]\nCMD [\"/app/busybox\"]\n"
+    );
+    write("Dockerfile", &dockerfile);
+    write(".dockerignore", "*.md\n");
+    write("notes.md", &format!("The token is {token}"));
+    write(".env", "PASSWORD=hunter2\n");
+    write("ci", &token);
+    let policy = format!("--engine local --max 1 --network host --label {label} --uploads as-image-user");
+    stage.ok(&format!("pool images {policy}")).await;
+    let deploy = async || {
+        let mut command = stage.command("deploy site --no-wait");
+        let output = command.env("XDG_CACHE_HOME", stage.cluster.dir.path()).output();
+        let output = output.await.unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+
+    let (code, said) = deploy().await;
+    assert_eq!(code, Some(0), "{said}");
+    for words in [
+        "\nDockerfile, busybox\n",
+        "credentials: ci;",
+        "`--env-file site/.env`",
+    ] {
+        assert!(said.contains(words), "{words}: {said}");
+    }
+    write(".dockerignore", "");
+    let (code, said) = deploy().await;
+    assert!(
+        code == Some(2) && said.contains("\"/app/notes.md\" (layer"),
+        "{said}"
+    );
+    write(".dockerignore", "*.md\n");
+    write("Dockerfile", &format!("{dockerfile}ENV TOKEN={token}"));
+    let (code, said) = deploy().await;
+    assert!(
+        code == Some(2) && said.contains("configuration contains"),
+        "{said}"
+    );
+}

@@ -31,6 +31,7 @@ use crate::{
     model::{AgentSpec, MAX_CONFIG_BYTES, Name},
     project::{
         compose::{self, Services, is_compose},
+        credentials::env::SecretEnv,
         spec::{
             Fields, documents,
             env_file::{self, Syntax},
@@ -219,7 +220,7 @@ impl Files {
 
     /// All objects, each after those that it waits for. With `uploads`, the images and files of services are sent to the cluster.
     async fn prepare(&self, client: &Client, uploads: bool) -> Result<Vec<Object>, CliError> {
-        let (mut all, services) = self.read()?;
+        let (mut all, services, variables) = self.read()?;
         let project = Box::pin(self.compose.prepare(client, services, uploads)).await?;
         all.extend(
             project
@@ -241,11 +242,16 @@ impl Files {
                     origin: Origin::Compose,
                 }),
         );
+        for object in &mut all {
+            if let Object::Agent { spec, inputs, .. } = object {
+                inputs.secret_env = SecretEnv::among(&spec.env, &variables.of_files);
+            }
+        }
         Ok(all)
     }
 
-    /// The objects of the spec files, and the services of the Compose files.
-    fn read(&self) -> Result<(Vec<Object>, Services), CliError> {
+    /// The objects of the spec files, the services of the Compose files, and their variables.
+    fn read(&self) -> Result<(Vec<Object>, Services, Variables), CliError> {
         input::check_one_stdin(self.file.iter().chain(&self.env_file))?;
         let (mut spec_files, mut project) = (Vec::new(), Vec::new());
         for path in &self.file {
@@ -274,7 +280,7 @@ impl Files {
                 "remove one of the definitions",
             ));
         }
-        Ok((all, services))
+        Ok((all, services, variables))
     }
 }
 

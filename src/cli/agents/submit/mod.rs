@@ -10,6 +10,7 @@ mod digest;
 pub(crate) mod permission;
 mod project;
 mod record;
+mod secret_env;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,6 +33,7 @@ use crate::{
     },
     prefix::spec::keep_job_unchanged,
     project::{
+        credentials::env::SecretEnv,
         drafts::Draft,
         spec::{Fields, overrides::Inputs, without_record},
     },
@@ -54,7 +56,7 @@ pub(crate) enum Source {
     /// `agent update`: some fields, on top of the current spec of the agent with this name or id.
     Fields(String, Fields),
     /// `agent run` and release commands: a job that replaces a finished one.
-    Job(AgentSpec),
+    Job(AgentSpec, SecretEnv),
 }
 
 impl Source {
@@ -66,14 +68,14 @@ impl Source {
     fn inputs(&self) -> Option<&Inputs> {
         match self {
             Self::Whole(_, inputs) | Self::Applied(_, inputs, _) | Self::Project(_, inputs) => Some(inputs),
-            Self::Fields(..) | Self::Job(_) => None,
+            Self::Fields(..) | Self::Job(..) => None,
         }
     }
 
     fn name(&self) -> &str {
         match self {
             Self::Fields(name, _) => name,
-            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec) => {
+            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec, _) => {
                 spec.name.as_str()
             }
         }
@@ -83,7 +85,7 @@ impl Source {
     fn initial(&self) -> Option<&AgentSpec> {
         match self {
             Self::Fields(..) => None,
-            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec) => {
+            Self::Whole(spec, _) | Self::Applied(spec, ..) | Self::Project(spec, _) | Self::Job(spec, _) => {
                 Some(spec)
             }
         }
@@ -107,7 +109,7 @@ impl Source {
                 inherit(inputs.over(spec, current)?)
             }
             Self::Project(spec, inputs) => project::successor(inherit(inputs.over(spec, current)?), current),
-            Self::Job(spec) => spec.clone(),
+            Self::Job(spec, _) => spec.clone(),
         };
         // No file can set the fields of a newer manager, so they are kept.
         let mut wanted = json!(spec);
@@ -122,7 +124,7 @@ impl Source {
 
     /// Whether the result depends so much on the current spec that a concurrent change must not be overwritten.
     fn needs_same_version(&self) -> bool {
-        !matches!(self, Self::Job(_))
+        !matches!(self, Self::Job(..))
     }
 }
 
@@ -163,8 +165,20 @@ impl Submission {
         Self::read(client, Source::of_draft(draft), None).await
     }
 
-    async fn read(client: &Client, source: Source, if_version: Option<Revision>) -> Result<Self, CliError> {
+    async fn read(
+        client: &Client,
+        mut source: Source,
+        if_version: Option<Revision>,
+    ) -> Result<Self, CliError> {
         let found = client.agent_with_json(source.name()).await;
+        if found
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.code() == Some("not_found"))
+        {
+            let current = found.as_ref().ok().map(|(agent, _)| &*agent.spec);
+            Box::pin(source.hide_values(client, current)).await?;
+        }
         let initial = source.initial().filter(|_| if_version.is_none());
         let (current, spec, wanted) = match (found, initial) {
             (Err(error), Some(spec)) if error.code() == Some("not_found") => {
@@ -191,7 +205,7 @@ impl Submission {
         let Some(Current { sent, .. }) = &self.current else {
             return Ok(());
         };
-        if !matches!(self.source, Source::Fields(..) | Source::Job(_)) {
+        if !matches!(self.source, Source::Fields(..) | Source::Job(..)) {
             digest::resolve(client, self.source.name(), sent, &mut self.wanted).await?;
         }
         if let Source::Applied(_, _, complete) = &self.source {
@@ -324,6 +338,7 @@ impl Approved {
 }
 
 async fn write(client: &Client, submission: &Submission) -> Result<(Outcome, Revision), ClientError> {
+    submission.store_values(client).await?;
     let record = submission.record();
     match write_with(client, submission, record.as_ref()).await {
         Err(error) if record.is_some() && record::is_too_new(&error) => {

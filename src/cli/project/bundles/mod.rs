@@ -14,6 +14,7 @@ use std::{
 use self::pack::{Archive, Code};
 use super::{
     blocking,
+    credentials::report_cluster_credentials,
     directory::{Project, files, git},
     infer::commands::LAUNCHER,
 };
@@ -60,6 +61,7 @@ pub(crate) async fn pack_project(
     blocking(move || {
         let dir = project.code_dir()?;
         let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), || project.code(&dir))?;
+        report_cluster_credentials(&code.listing.cluster_credentials);
         // On Linux, such files come from packages that have binaries for several systems.
         if cfg!(target_os = "macos")
             && let Some(path) = built_for_macos(&dir, &code.listing)

@@ -12,7 +12,10 @@ use std::{
 use crate::{
     archive::{ArchiveError, Attributes, Packer, compress, digest_file_during, link_stays_inside},
     model::{Blob, MAX_BUNDLE_BYTES, digest::Digest, error_chain},
-    project::directory::files::{self, Entry, Kind, Stamp},
+    project::{
+        credentials::scan,
+        directory::files::{self, Entry, Kind, Stamp},
+    },
     terminal::{error::CliError, progress},
 };
 
@@ -90,6 +93,12 @@ pub(crate) fn cache_dir() -> Result<PathBuf, CliError> {
 /// Packs everything in `dir`, without ignore rules. The file `to` appears only when it is complete.
 pub(crate) fn pack_directory(dir: &Path, to: &Path) -> Result<Blob, CliError> {
     let entries = files::everything(dir)?;
+    for entry in entries.iter().filter(|entry| matches!(entry.kind, Kind::File(_))) {
+        if let Some(found) = scan::dependency(dir, &entry.path)? {
+            let file = format!("the dependency's file {:?}", entry.path);
+            return Err(found.refusal(&file, "the package's own exclusions"));
+        }
+    }
     let partial = to.with_extension(format!("{:016x}.partial", rand::random::<u64>()));
     let packed = create(&partial).and_then(|file| {
         let blob = write_and_hash(dir, &entries, None, &file)?;
@@ -112,7 +121,8 @@ pub(crate) fn pack_code(
 ) -> Result<Code, CliError> {
     let mut retries = 1..ATTEMPTS;
     loop {
-        let (listing, file) = (list()?, unnamed_file()?);
+        let listing = without_cluster_credentials(dir, list()?)?;
+        let file = unnamed_file()?;
         let blob = match write_and_hash(dir, &listing.entries, extra, &file) {
             Err(PackError::Changed(_)) if retries.next().is_some() => continue,
             written => written?,
@@ -122,6 +132,32 @@ pub(crate) fn pack_code(
             listing,
         });
     }
+}
+
+/// Leaves out the files that are a cluster's credentials, and fails for one that may be needed. It reads every file, so it is not
+/// part of listing them, which `--watch` does all the time. A file that changes afterwards no longer has its stamp.
+fn without_cluster_credentials(dir: &Path, mut listing: files::Listing) -> Result<files::Listing, CliError> {
+    let mut kept = Vec::new();
+    for entry in listing.entries {
+        let found = match entry.kind {
+            Kind::File(_) => scan::file(dir, &entry.path)?,
+            Kind::Directory | Kind::Link(_) => None,
+        };
+        match found {
+            None => kept.push(entry),
+            Some(found) if found.is_whole_file && !listing.named.contains(&entry.path) => {
+                listing.cluster_credentials.push(entry.path);
+            }
+            Some(found) => {
+                return Err(found.refusal(
+                    &format!("{:?}", entry.path),
+                    ".quorateignore, and not in `include`",
+                ));
+            }
+        }
+    }
+    listing.entries = kept;
+    Ok(listing)
 }
 
 fn create(path: &Path) -> Result<File, PackError> {

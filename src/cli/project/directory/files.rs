@@ -3,15 +3,20 @@
 //! The `ignore` crate's own walker is not used, because it cannot find an included file inside an ignored directory.
 
 use std::{
-    fs::{self, File, Metadata},
-    io::{self, Read},
+    fs::{self, Metadata},
+    io,
     os::unix::fs::MetadataExt,
     path::{Component, Path, PathBuf},
 };
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use crate::{archive::link_stays_inside, model::MAX_ARCHIVE_ENTRIES, terminal::error::CliError};
+use crate::{
+    archive::link_stays_inside,
+    model::MAX_ARCHIVE_ENTRIES,
+    project::credentials::{Guess, is_cluster_directory},
+    terminal::error::CliError,
+};
 
 /// Later files override earlier ones.
 const IGNORE_FILES: [&str; 2] = [".gitignore", ".quorateignore"];
@@ -20,24 +25,10 @@ const IGNORE_FILES: [&str; 2] = [".gitignore", ".quorateignore"];
 const NEVER_NEEDED: &str = ".git .hg .svn .jj .gitignore .quorateignore /quorate.toml /.quorate/serve.py __pycache__/ \
     .mypy_cache/ .pytest_cache/ .ruff_cache/ .tox/ .nox/ .adk/ .langgraph_api/ .DS_Store .*.sw[a-p] *~ .#*";
 
-/// A directory with one of these is a virtual environment, a cache, or the data of `quorate dev`.
-const MARKERS: [&[&str]; 4] = [
-    &["pyvenv.cfg"],
-    &["conda-meta"],
-    &["CACHEDIR.TAG"],
-    &["admin.token", "endpoints"],
-];
-
-const CREDENTIALS: &str = ".env .env.* *.env !.env.example !.env.sample !.env.template .envrc .netrc .npmrc .pypirc \
-    .git-credentials *.p12 *.pfx admin.token join.token .pgpass **/.streamlit/secrets.toml **/.aws/credentials";
-
-/// The files that are searched for a private key, besides those without an extension.
-const KEY_EXTENSIONS: [&str; 6] = ["pem", "key", "p8", "json", "bak", "txt"];
+/// A directory with one of these is a virtual environment or a cache.
+const MARKERS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
 
 const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
-
-/// How much of a file is searched for a private key, which may follow a chain of certificates.
-const KEY_SEARCH_BYTES: u64 = 32 << 10;
 
 /// The deepest directory. A path in a bundle has at most 1024 bytes, so this limit only ends a cycle of followed links.
 const MAX_DEPTH: usize = 512;
@@ -92,6 +83,10 @@ pub(crate) struct Listing {
     pub entries: Vec<Entry>,
     /// The files that were left out because they look like credentials.
     pub credentials: Vec<PathBuf>,
+    /// The files that were left out because they are a cluster's credentials. They are found when the bundle is packed.
+    pub cluster_credentials: Vec<PathBuf>,
+    /// The files that the user has listed by their names.
+    pub named: Vec<PathBuf>,
     /// The entries of `include` that match nothing.
     pub unmatched: Vec<String>,
 }
@@ -171,7 +166,9 @@ fn rule_builder(dir: &Path) -> GitignoreBuilder {
     builder
 }
 
-fn globs<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Gitignore, ignore::Error> {
+pub(in crate::project) fn globs<'a>(
+    lines: impl IntoIterator<Item = &'a str>,
+) -> Result<Gitignore, ignore::Error> {
     let mut builder = rule_builder(".".as_ref());
     for line in lines {
         builder.add_line(None, line)?;
@@ -195,12 +192,15 @@ struct Walk<'a> {
     /// The ignore files of the current directory and of those above it, outermost first.
     rules: Vec<Gitignore>,
     never_needed: Gitignore,
-    credentials: Gitignore,
+    credentials: Guess,
     listing: Listing,
 }
 
 /// Lists the selected files in `root`, which must be a canonical path.
 pub(crate) fn select(root: &Path, scope: Scope<'_>, include: &[String]) -> Result<Listing, CliError> {
+    if !matches!(scope, Scope::Script(_)) && is_cluster_directory(root) {
+        return Err(holds_cluster(root));
+    }
     let mut walk = Walk::new(root, Some(scope));
     walk.includes = include
         .iter()
@@ -226,6 +226,13 @@ pub(crate) fn everything(root: &Path) -> Result<Vec<Entry>, CliError> {
     Ok(walk.listing.entries)
 }
 
+pub(in crate::project) fn holds_cluster(dir: &Path) -> CliError {
+    CliError::usage(
+        format!("{dir:?} has the keys of a Quorate cluster, which must not be uploaded"),
+        "keep the project's files in another directory than the cluster's",
+    )
+}
+
 fn unreadable(path: &Path, error: &io::Error) -> CliError {
     let next = "check its permissions, or list it in .quorateignore";
     CliError::local(format!("cannot read {path:?}: {error}"), next)
@@ -243,7 +250,7 @@ impl<'a> Walk<'a> {
             includes: Vec::new(),
             rules: Vec::new(),
             never_needed: built_in(NEVER_NEEDED),
-            credentials: built_in(CREDENTIALS),
+            credentials: Guess::new(),
             listing: Listing::default(),
         }
     }
@@ -369,6 +376,13 @@ impl<'a> Walk<'a> {
                 link = Some(Kind::Link(target));
             }
         }
+        if metadata.is_dir() && (is_selected || !self.includes.is_empty()) && is_cluster_directory(&full) {
+            return if is_named {
+                Err(holds_cluster(&full))
+            } else {
+                Ok(())
+            };
+        }
         if metadata.is_dir() {
             let inner = match (is_listed, is_selected) {
                 (true, _) => Parent::Included,
@@ -379,13 +393,16 @@ impl<'a> Walk<'a> {
         }
         // Sockets, pipes and devices have no content to bundle.
         let kind = link.or_else(|| metadata.is_file().then(|| Kind::File(Stamp::of(&metadata))));
-        match kind.filter(|_| is_selected) {
-            Some(kind) if !is_named && self.is_credential(&path, &kind) => {
-                self.listing.credentials.push(path)
-            }
-            Some(kind) => self.listing.entries.push(Entry { path, kind }),
-            None => {}
+        let Some(kind) = kind.filter(|_| is_selected) else {
+            return Ok(());
+        };
+        if is_named {
+            self.listing.named.push(path.clone());
+        } else if self.scope.is_some() && self.credentials.matches(self.root, &path, metadata.is_file()) {
+            self.listing.credentials.push(path);
+            return Ok(());
         }
+        self.listing.entries.push(Entry { path, kind });
         Ok(())
     }
 
@@ -406,39 +423,10 @@ impl<'a> Walk<'a> {
     }
 
     fn is_left_out(&self, path: &Path, full: &Path, is_dir: bool, parent: Parent) -> bool {
-        let is_marked = || {
-            MARKERS
-                .iter()
-                .any(|names| names.iter().all(|name| full.join(name).exists()))
-        };
+        let is_marked = || MARKERS.iter().any(|name| full.join(name).exists());
         parent == Parent::Ignored
             || parent == Parent::Normal && self.is_ignored(full, is_dir)
             || self.never_needed.matched(path, is_dir).is_ignore()
             || is_dir && self.scope.is_some() && is_marked()
     }
-
-    fn is_credential(&self, path: &Path, kind: &Kind) -> bool {
-        let may_be_key = self.scope.is_some()
-            && matches!(kind, Kind::File(_))
-            && path
-                .extension()
-                .is_none_or(|extension| KEY_EXTENSIONS.iter().any(|known| extension == *known));
-        self.credentials.matched(path, false).is_ignore()
-            || may_be_key && has_private_key(&self.root.join(path))
-    }
-}
-
-/// Whether a file has a private key in PEM format, also as `private_key` in JSON. An unreadable file is reported when it is packed.
-fn has_private_key(path: &Path) -> bool {
-    let mut start = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(KEY_SEARCH_BYTES).read_to_end(&mut start));
-    let is_header = |line: &str| line.starts_with("-----BEGIN ") && line.contains("PRIVATE KEY");
-    let is_key_value = |rest: &str| {
-        let value = rest.trim_start().strip_prefix(':');
-        value.is_some_and(|value| value.trim_start().starts_with("\"-----BEGIN"))
-    };
-    let text = String::from_utf8_lossy(&start);
-    let has_key = text.lines().any(is_header) || text.split("\"private_key\"").skip(1).any(is_key_value);
-    // A program may contain such a header, but is not text.
-    read.is_ok() && !start.contains(&0) && has_key
 }

@@ -10,7 +10,10 @@ use std::{
 
 use tokio::process::Command;
 
-use super::platform;
+use super::{
+    context::{Context, STREAMED_DOCKERFILE},
+    platform,
+};
 use crate::{
     archive::SavedImage,
     model::{sha256_of, text::escaped},
@@ -76,7 +79,6 @@ pub(crate) async fn run(
     eprintln!("building {}", escaped(&recipe.file.to_string_lossy()));
     let (id_file, mut build) = (id_file(scratch), Command::new("docker"));
     build.args(["build", "--force-rm", "--iidfile"]).arg(&id_file);
-    build.arg("--file").arg(root.join(&recipe.file));
     build.args(recipe.target.iter().map(|target| format!("--target={target}")));
     build.args(
         recipe
@@ -92,8 +94,8 @@ pub(crate) async fn run(
             escaped(&platform)
         );
     }
-    build.arg(root).stdout(io::stderr());
-    let built = finish(build, "build", &next).await;
+    build.stdout(io::stderr());
+    let built = with_context(build, recipe, root, &next).await;
     let id = fs::read_to_string(&id_file).unwrap_or_default();
     // A failed build writes no file.
     let _ = fs::remove_file(&id_file);
@@ -108,11 +110,39 @@ pub(crate) async fn run(
     Ok(image)
 }
 
+/// Runs `build` on the files in `root`, without their credentials.
+async fn with_context(mut build: Command, recipe: &Recipe, root: &Path, next: &str) -> Result<(), CliError> {
+    let context = Context::read(root, recipe);
+    let (context, selection) =
+        blocking(move || context.select().map(|selection| (context, selection))).await?;
+    let Some(selection) = selection else {
+        build.arg("--file").arg(root.join(&recipe.file));
+        build.arg(root).stdin(Stdio::null());
+        return finish(build, "build", next).await;
+    };
+    selection.left_out.report(
+        "pass their values as variables or secrets, or keep one in the build with a line `!FILE` in .dockerignore",
+    );
+    let unsent = |error: io::Error| {
+        let next = "check the file's permissions, or list it in .dockerignore";
+        CliError::local(format!("cannot send the build context: {error}"), next)
+    };
+    let (input, output) = io::pipe().map_err(unsent)?;
+    build.args(["--file", STREAMED_DOCKERFILE, "-"]).stdin(input);
+    let send = blocking(move || match context.write(&selection, output) {
+        // `docker` has exited, and says why.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(unsent),
+    });
+    let (sent, built) = tokio::join!(send, finish(build, "build", next));
+    sent.and(built)
+}
+
 async fn save(id: &str, scratch: &Scratch) -> Result<SavedImage, CliError> {
     let (mut file, mut docker) = (scratch.file()?, Command::new("docker"));
     // A snap cannot write to the file, even through an inherited descriptor.
     let (mut archive, output) = io::pipe().map_err(|error| scratch.unwritable(&error))?;
-    docker.args(["save", id]).stdout(output);
+    docker.args(["save", id]).stdin(Stdio::null()).stdout(output);
     let scratch = scratch.clone();
     let copy = blocking(move || match io::copy(&mut archive, &mut file) {
         Ok(_) => Ok(file),
@@ -129,7 +159,7 @@ async fn save(id: &str, scratch: &Scratch) -> Result<SavedImage, CliError> {
 }
 
 async fn finish(mut docker: Command, verb: &str, next: &str) -> Result<(), CliError> {
-    match docker.stdin(Stdio::null()).kill_on_drop(true).status().await {
+    match docker.kill_on_drop(true).status().await {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(CliError::local(
             format!("`docker {verb}` has failed ({status})"),

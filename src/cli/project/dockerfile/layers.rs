@@ -6,17 +6,21 @@
 use std::{
     fs,
     io::{self, BufWriter, Seek, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
-use super::build::{Scratch, damaged};
+use super::{
+    build::{Scratch, damaged},
+    context::IGNORE_FILE,
+};
 use crate::{
     archive::SavedImage,
     model::{Blob, BlobId, BundleId, MAX_BUNDLE_BYTES, UploadedImage, digest, text::byte_size},
     project::{
         blocking,
         bundles::{BundleStore, pack::Archive},
+        credentials::scan,
     },
     terminal::{error::CliError, progress},
 };
@@ -28,6 +32,12 @@ pub(crate) async fn upload(
     ids: &[BlobId],
     scratch: &Scratch,
 ) -> Result<(UploadedImage, u64), CliError> {
+    if let Some(found) = scan::content(Path::new(""), &image.config[..]).map_err(|error| damaged(&error))? {
+        let next = "remove it from the Dockerfile's `ENV`, `ARG` and `RUN` lines, and pass it as a secret (`quorate secret put`)";
+        return Err(found
+            .refusal("the image's configuration", IGNORE_FILE)
+            .advised(Some(next.into())));
+    }
     let (mut layers, mut sent) = (Vec::new(), 0);
     for (at, &id) in ids.iter().enumerate() {
         let what = format!("layer {}/{}", at + 1, ids.len());
@@ -69,6 +79,12 @@ fn compress(
     what: &str,
 ) -> Result<Archive, CliError> {
     let (mut file, layer) = (scratch.file()?, image.layers[at]);
+    // This also covers the files of a base image that was built elsewhere, and those that a later layer deletes.
+    let found = image.find_in_layer(layer, |path, content| scan::content(path, content));
+    if let Some((path, found)) = found.map_err(|error| damaged(&format!("{what}: {error}")))? {
+        let file = format!("the image's file {:?} ({what})", Path::new("/").join(path));
+        return Err(found.refusal(&file, IGNORE_FILE));
+    }
     let bar = progress::labelled(&format!("packing {what}"), layer.bytes);
     let written = image.write_layer(layer, id, BufWriter::new(&file), |read| bar.inc(read));
     let blob = written

@@ -5,6 +5,7 @@
 
 pub(crate) mod build;
 pub(crate) mod config;
+pub(crate) mod context;
 pub(crate) mod layers;
 mod platform;
 mod service;

@@ -5,9 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Draft, notices::docker_rules};
+use super::Draft;
 use crate::project::{
-    directory::files::Kind,
+    directory::{files::Kind, recipe::Recipe},
+    dockerfile::context::Context,
     infer::{Sources, read},
 };
 
@@ -77,10 +78,10 @@ pub(super) fn outside_bundle(sources: &Sources<'_>, draft: &Draft) -> Option<Str
     warning(root, &files, draft)
 }
 
-/// Looks at the files that `.dockerignore` keeps out of an image.
-pub(crate) fn outside_image(root: &Path, draft: &Draft) -> Option<String> {
-    let rules = docker_rules(&read(&root.join(".dockerignore")))?;
+/// Looks at the files that are kept out of an image.
+pub(crate) fn outside_image(root: &Path, recipe: &Recipe, draft: &Draft) -> Option<String> {
+    let context = Context::read(root, recipe);
     let mut files = list(root, Path::new(""));
-    files.retain(|file| rules.matched(file, false).is_ignore());
+    files.retain(|file| context.lacks(file));
     warning(root, &files, draft)
 }

@@ -88,6 +88,7 @@ impl Draft {
         draft.require(command.interpreter)?;
         // What it takes from the main process counts as its file, so that its own updates stay.
         draft.inputs = Inputs::of_spec(&draft.spec, &self.inputs.unset);
+        draft.inputs.secret_env = self.inputs.secret_env.clone();
         Ok(draft)
     }
 

@@ -2,54 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use serde_json::json;
 
 use super::{Draft, env_files};
 use crate::{
     model::{AgentKind, AgentSpec, DisconnectPolicy, ExposeProtocol, text::escaped},
     project::{
+        credentials::named,
         directory::{PROJECT_FILE, files::Listing},
+        dockerfile::context::docker_rules,
         infer::{Sources, commands::platforms},
     },
 };
 
-/// The most files that a notice names.
+/// The most files that a notice is about.
 const NAMED_FILES: usize = 5;
-
-fn named(paths: &[PathBuf]) -> String {
-    let mut names: Vec<_> = paths
-        .iter()
-        .take(NAMED_FILES)
-        .map(|path| path.to_string_lossy())
-        .collect();
-    if paths.len() > NAMED_FILES {
-        names.push(format!("and {} more", paths.len() - NAMED_FILES).into());
-    }
-    escaped(&names.join(", ")).into_owned()
-}
-
-/// Parses a `.dockerignore`.
-pub(super) fn docker_rules(text: &str) -> Option<Gitignore> {
-    let mut builder = GitignoreBuilder::new(".");
-    for line in text.lines().map(str::trim) {
-        let (sign, pattern) = line
-            .strip_prefix('!')
-            .map_or(("", line), |pattern| ("!", pattern));
-        // Docker's patterns start at the top directory.
-        let pattern = pattern.trim_start_matches("./").trim_matches('/');
-        if !pattern.is_empty() && !pattern.starts_with('#') {
-            let _ = builder.add_line(None, &format!("{sign}/{pattern}"));
-        }
-    }
-    builder.build().ok()
-}
 
 /// The outermost bundled paths that `.dockerignore` lists. They are not left out, because an image often builds them itself.
 pub(crate) fn ignored_by_docker(sources: &Sources<'_>) -> Vec<PathBuf> {
-    let Some(rules) = docker_rules(&sources.manifest(".dockerignore")) else {
-        return Vec::new();
-    };
+    let rules = docker_rules(&sources.manifest(".dockerignore"));
     let is_harmless = |path: &Path| {
         let name = path.to_string_lossy().to_ascii_lowercase();
         ["docker", "compose.y", "readme", "license", ".github"]
@@ -58,7 +29,7 @@ pub(crate) fn ignored_by_docker(sources: &Sources<'_>) -> Vec<PathBuf> {
     };
     let mut found: Vec<PathBuf> = Vec::new();
     for path in sources.own_files().filter(|path| !is_harmless(path)) {
-        if rules.matched_path_or_any_parents(path, false).is_ignore() {
+        if rules.matched(path, false).is_ignore() {
             let listed = path
                 .ancestors()
                 .filter(|dir| *dir != Path::new("") && rules.matched(dir, true).is_ignore());

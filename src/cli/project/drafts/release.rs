@@ -3,6 +3,7 @@
 use super::{Draft, command_line};
 use crate::{
     model::{AgentKind, AgentSpec, DisconnectPolicy, FilesPolicy, RestartPolicy},
+    project::credentials::env::SecretEnv,
     project::{bundles::pack::Archive, infer::commands::Command},
     terminal::error::CliError,
 };
@@ -49,6 +50,7 @@ pub(crate) struct Release {
     pub job: AgentSpec,
     /// The project's own bundle, if the job saves what it writes beside that code.
     pub input: Option<Archive>,
+    pub secret_env: SecretEnv,
     line: String,
 }
 
@@ -108,6 +110,7 @@ impl Release {
         Ok(Some(Self {
             job,
             input: None,
+            secret_env: first.inputs.secret_env.clone(),
             line,
         }))
     }

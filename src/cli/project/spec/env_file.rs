@@ -57,6 +57,7 @@ fn parse(text: &str, syntax: Syntax, variables: &mut Variables, entries: &mut Pa
                 Some(template)
             }
         };
+        variables.of_files.extend(value.clone());
         entries.extend(value.map(|value| (name.to_owned(), value)));
     }
     Ok(())

@@ -21,6 +21,7 @@ use self::{
 use crate::{
     model::{AgentSpec, Name, text::escaped, unknown_field, unknown_variant},
     prefix::Prefix,
+    project::credentials::env::SecretEnv,
     terminal::error::CliError,
 };
 
@@ -33,6 +34,8 @@ pub(crate) struct Fields {
     pub options: BTreeMap<String, String>,
     /// The settings that an update removes.
     pub unset: Unset,
+    /// The variables that come from environment files.
+    pub secret_env: SecretEnv,
     /// Where they come from, for errors.
     source: String,
     /// Shown if the fields are used as a whole spec. In an update, a null removes a variable on purpose.
@@ -73,6 +76,7 @@ impl Fields {
             documents: 1,
             options: BTreeMap::new(),
             unset: Unset::default(),
+            secret_env: SecretEnv::default(),
             source,
             prefix: Prefix::default(),
         }
@@ -108,6 +112,7 @@ impl Fields {
             flags: flags.to_vec(),
             options: self.options.clone(),
             unset: unset.clone(),
+            secret_env: self.secret_env.clone(),
             merged: Settings::new(),
         };
         inputs.merged = inputs.earlier(current);

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     model::{AgentSpec, HostInfo, LastDeploy, text::escaped},
+    project::credentials::env::SecretEnv,
     terminal::error::CliError,
 };
 
@@ -32,6 +33,8 @@ pub(crate) struct Inputs {
     /// The flags that affect the deployment other than through a field.
     pub options: BTreeMap<String, String>,
     pub unset: Unset,
+    /// The variables that come from environment files.
+    pub secret_env: SecretEnv,
     /// The overrides that were merged before the spec was assembled, because inference depends on them.
     pub(super) merged: Settings,
 }
@@ -94,6 +97,13 @@ impl Inputs {
             file: patched(&json!({}), &settings::patches(&chosen(spec))),
             unset: unset.clone(),
             ..Self::default()
+        }
+    }
+
+    /// Puts references in place of the flags' secret values, which the record would otherwise store. Of the file it has only digests.
+    pub fn hide_values(&mut self) {
+        for patch in &mut self.flags {
+            self.secret_env.hide_in_fields(patch);
         }
     }
 

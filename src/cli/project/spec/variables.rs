@@ -28,6 +28,8 @@ pub(crate) struct Variables {
     /// Those that were used without a value or a default, and were replaced by an empty string.
     unset: BTreeSet<String>,
     substituted_bytes: usize,
+    /// The values that were read from environment files, which may be passwords.
+    pub of_files: BTreeSet<String>,
 }
 
 impl Variables {
@@ -36,6 +38,7 @@ impl Variables {
             values,
             unset: BTreeSet::new(),
             substituted_bytes: 0,
+            of_files: BTreeSet::new(),
         }
     }
 

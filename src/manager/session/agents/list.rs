@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-use super::desired::assignments;
+use super::{desired::assignments, secret_env};
 
 // What the log has taken can be told: a spec in a frame is hardly larger than in the command that deployed it.
 const _: () = assert!(MAX_PROPOSAL_BYTES + (1 << 10) < MAX_FRAME_BYTES);
@@ -48,6 +48,8 @@ pub(in crate::session) struct Lists {
     prefetches: BTreeMap<PlacementId, Revision>,
     /// Whether a secret could not be read. The keys of a new CA reach a manager a moment after the state names them.
     pub lacks_key: bool,
+    /// Whether a spec could not be completed for the same reason. The list must then not be sent.
+    pub lacks_spec: bool,
     under_way: Option<UnderWay>,
 }
 
@@ -106,7 +108,7 @@ impl Lists {
         let new = assignments(state, &placements);
         self.told
             .extend(new.iter().map(|one| (one.placement, one.clone())));
-        let (mut ahead, mut inputs) = self.acquire_specs(state, &new);
+        let (mut ahead, mut inputs) = self.acquire_specs(state, &new, keyring);
         self.release_specs(&old);
         if checks_all_inputs {
             inputs = self.input_uses.keys().cloned().collect();
@@ -169,6 +171,7 @@ impl Lists {
         &mut self,
         state: &State,
         entries: &[Assignment],
+        keyring: &Keyring,
     ) -> (VecDeque<FromManager>, BTreeSet<InputKey>) {
         let (mut frames, mut first_used) = (VecDeque::new(), BTreeSet::new());
         for one in entries {
@@ -179,7 +182,10 @@ impl Lists {
             let Some(spec) = state.agent(agent).and_then(|agent| agent.spec_of(generation)) else {
                 continue;
             };
-            let spec = spec.clone();
+            let Some(spec) = secret_env::resolved(spec, state, keyring) else {
+                self.lacks_spec = true;
+                continue;
+            };
             let inputs: Vec<InputKey> = spec.inputs().map(|(key, _)| key).collect();
             for key in &inputs {
                 if self.input_uses.acquire(key.clone()) {

@@ -5,3 +5,4 @@ pub(super) mod list;
 pub(super) mod report_window;
 pub(super) mod reports;
 pub(super) mod results;
+mod secret_env;

@@ -94,7 +94,7 @@ pub enum ControllerKind {
     Adopt,
     /// Scans networks.
     Scan,
-    /// Removes the records of containers that stopped long ago, and unused bundles.
+    /// Removes the records of containers that stopped long ago, and unused bundles and secrets of environment files.
     Forget,
     /// Rotates the cluster's CA.
     Authority,

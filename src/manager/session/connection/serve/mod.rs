@@ -328,6 +328,11 @@ impl<'a> Session<'a> {
         desired::standing(&state, id, self.handle.boot, self.terms.opened)?;
         self.handle.has_read(&state);
         self.lists.begin(&state, id, &self.core.keyring);
+        if self.lists.lacks_spec {
+            return Err(
+                Refusal::for_now("this manager has not received the cluster's latest key yet").into(),
+            );
+        }
         let rival = state
             .container(id)
             .and_then(|container| container.starts.rival.as_ref());

@@ -122,6 +122,7 @@ impl SpecCheck<'_> {
             // These concern only the agent's own processes and data.
             command: _,
             args: _,
+            // The secrets that it refers to are checked below.
             env: _,
             working_dir: _,
             restart: _,
@@ -166,6 +167,9 @@ impl SpecCheck<'_> {
         if !self.keeps_process {
             self.inputs("configs", configs)?;
             self.inputs("secrets", secrets)?;
+            spec.env_secrets()
+                .iter()
+                .try_for_each(|name| self.own("env", name))?;
             self.user(user.as_deref())?;
             self.image(image.as_deref(), image_digest.as_deref(), image_upload.as_deref())?;
             bundles
