@@ -251,12 +251,22 @@ groups:
           description: "`quorate agent ls` lists them. Services are retried every few minutes; read their logs for the cause."
 
       - alert: QuorateDeadLetters
-        expr: max by (job) (quorate_hub_dead_letters) > 0
+        expr: max by (job) (quorate_health_problems{check="dead_letters"} unless on (job, instance) quorate_has_quorum == 0) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
+          check: dead_letters
           summary: "Some messages could not be delivered."
           description: "`quorate hub dead-letters ls` shows the reason. Resend or purge them."
+
+      - alert: QuorateMessagesFailing
+        expr: max by (job) (quorate_health_problems{check="retries"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: retries
+          summary: "A message keeps failing, and those that must follow it wait."
+          description: "`quorate cluster health` names its receiver. Read the receiver's log for the cause."
 
       - alert: QuorateDataLost
         expr: max by (job) (quorate_blobs_lost) > 0

@@ -29,7 +29,6 @@ tests:
       - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 0+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 0+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 0+0x30}
-      - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 0+0x30}
       - {series: 'quorate_went_back_replicas{job="quorate",instance="m1"}', values: 0+0x30}
@@ -76,7 +75,6 @@ tests:
       - {series: 'quorate_containers{job="quorate",instance="m1",state="lost"}', values: 1+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="unschedulable"}', values: 1+0x30}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="crash_loop"}', values: 2+0x30}
-      - {series: 'quorate_hub_dead_letters{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_blobs_lost{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_unsaved_replicas{job="quorate",instance="m1"}', values: 1+0x30}
       - {series: 'quorate_went_back_replicas{job="quorate",instance="m1"}', values: 1+0x30}
@@ -111,7 +109,6 @@ tests:
           - {labels: '{alertname="QuorateContainersLost"}', value: 1}
           - {labels: '{alertname="QuorateAgentsUnschedulable"}', value: 1}
           - {labels: '{alertname="QuorateAgentsCrashing"}', value: 1}
-          - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
           - {labels: '{alertname="QuorateDataLost"}', value: 1}
           - {labels: '{alertname="QuorateStateNotSaved"}', value: 1}
           - {labels: '{alertname="QuorateStateWentBack"}', value: 1}
@@ -152,6 +149,8 @@ tests:
       - {series: 'quorate_container_disk_full{job="quorate",instance="m1",container="w1"}', values: _x5 1+0x20 stale}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="pending"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_agents{job="quorate",instance="m1",state="failed"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="dead_letters"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="retries"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="pools"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="engines"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="clocks"}', values: 0+0x4 1+0x20 0+0x5}
@@ -172,6 +171,8 @@ tests:
           - {labels: '{alertname="QuorateContainerDiskFull",container="w1"}', value: 1}
           - {labels: '{alertname="QuorateReplicasPending"}', value: 1}
           - {labels: '{alertname="QuorateAgentsFailed"}', value: 1}
+          - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
+          - {labels: '{alertname="QuorateMessagesFailing"}', value: 1}
           - {labels: '{alertname="QuoratePoolFailing"}', value: 1}
           - {labels: '{alertname="QuorateEngineUnreachable"}', value: 1}
           - {labels: '{alertname="QuorateClockSkew"}', value: 1}

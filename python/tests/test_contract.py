@@ -180,6 +180,19 @@ class Contract(Base):
         self.assertEqual(dead, [(name, "attempts", "ValueError: not yet", 2), (name, "rejected", "never", 1)])
         self.assertEqual([Message.of(one["message"]).payload for one in self.dead(name)], jobs[1:3])
 
+    def test_a_message_outlasts_five_attempts_by_default(self) -> None:
+        name = self.start()
+        self.client.send(name, {"name": "a", "by": "error", "works_at": 6}, headers={"do": "record"})
+        self.assertEqual(self.log(name, 1), [["a", 6, True]])
+
+    def test_a_stopped_subscriber_collects_and_a_full_one_fails_the_send(self) -> None:
+        name = self.start(subscribe=["news.collected"], mailbox={"max_messages": 1})
+        _, inbox = self.inbox(subscribe=["news.collected"])
+        self.end(name, "stop")
+        self.assertEqual(self.client.send("topic:news.collected", 1).recipients, 2)
+        self.assertRaises(quorate.MailboxFull, self.client.send, "topic:news.collected", 2)
+        self.assertEqual([one.payload for one in inbox.receive(10)], [1])
+
     def test_an_exit_in_a_handler_costs_an_attempt(self) -> None:
         name = self.start()
         self.client.send(name, {"name": "a", "by": "exit", "works_at": 2}, headers={"do": "record"})
@@ -461,7 +474,8 @@ class Real(RetryContract, unittest.TestCase):
     def launch(self, name: str, env: dict[str, str], spec: dict[str, Any], program: Path = PROGRAM) -> None:
         inputs = {kind: [{"name": one} for one in spec.get(kind, [])] for kind in ("configs", "secrets")}
         process = {"command": sys.executable, "args": ["-B", str(program)], "env": {**env, "PYTHONPATH": str(PACKAGE / "src")}}
-        self.client.deploy({"name": name, **process, **spec, **inputs})
+        # The agents of a fake cluster count as one deployment.
+        self.client.deploy({"name": name, "labels": {"quorate.deployment": "ct"}, **process, **spec, **inputs})
         self.addCleanup(self.client.remove, name)
 
     def end(self, name: str, how: str) -> None:

@@ -82,7 +82,7 @@ class WithCluster(unittest.TestCase):
         """Sends a message whose attempts all fail, and returns the reason."""
         with self.assertLogs("quorate"):
             self.cluster.send("x@a", payload)
-            self.cluster.advance(60)
+            self.cluster.advance(86400 + 600)
         return str(self.cluster.dead_letters()[-1]["detail"])
 
 
@@ -248,12 +248,13 @@ class Timers(WithCluster):
             self.assertEqual(self.state("skip")["rang"], [["01 04:00+0100", 3]])
             self.assertEqual(self.state("all")["rang"], [[f"01 0{hour}:00+0100", 0] for hour in (1, 2, 3, 4)])
 
-    def test_a_failed_firing_is_retried_for_a_day_unless_the_spec_has_a_mailbox(self) -> None:
+    def test_a_failed_firing_is_retried_for_a_day_unless_the_spec_sets_the_attempts(self) -> None:
         class Broken(Alarms):
             def ring(self, message: Message) -> None:
                 raise ConnectionError
 
-        cases: list[tuple[dict[str, Any], int]] = [({}, 86400), ({"mailbox": {"ack_seconds": 10}}, 15)]
+        cases: list[tuple[dict[str, Any], int]] = [({}, 86400), ({"mailbox": {"ack_seconds": 10}}, 86400)]
+        cases += [({"mailbox": {"max_attempts": 4}}, 7)]
         for spec, seconds in cases:
             self.start(Broken, **spec)
             with self.assertLogs("quorate"):

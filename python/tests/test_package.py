@@ -42,7 +42,7 @@ def setUpModule() -> None:
     client.put_config("py-config", "first")
     client.put_secret("py-secret", b"hush")
     specs = [
-        probe("echo", configs=[{"name": "py-config"}], secrets=[{"name": "py-secret"}]),
+        probe("echo", allow={"call": ["py-web"]}, configs=[{"name": "py-config"}], secrets=[{"name": "py-secret"}]),
         probe("web", health={"kind": "ready", "interval_seconds": 1}),
         probe(
             "blocked",

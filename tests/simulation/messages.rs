@@ -136,7 +136,10 @@ impl Messages {
             let has_cause = letter.is_some_and(|letter| match dead.reason {
                 DeadReason::Attempts => dead.attempts == ATTEMPTS && letter.deliveries >= ATTEMPTS,
                 DeadReason::Rejected => letter.rejected,
-                DeadReason::Expired | DeadReason::MailboxRemoved | DeadReason::PayloadLost => false,
+                DeadReason::Expired
+                | DeadReason::MailboxRemoved
+                | DeadReason::PayloadLost
+                | DeadReason::MailboxFull => false,
             });
             require(has_cause, || format!("dead without a cause: {dead:?}"))?;
             self.last_dead = Some(dead.number);

@@ -24,7 +24,7 @@ class Desk(unittest.TestCase):
     def test_an_order_without_a_price_changes_nothing_and_becomes_a_dead_letter(self) -> None:
         with self.assertLogs("quorate"):
             self.cluster.send("topic:desk.order", {"order": 1, "shares": 2})
-            self.cluster.advance(60)
+            self.cluster.advance(20 * 60)
         self.assertEqual([letter["detail"] for letter in self.cluster.dead_letters()], ["KeyError: 'price'"])
         self.assertEqual(self.executor.state["position"], 0)
 

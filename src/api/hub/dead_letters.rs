@@ -117,7 +117,7 @@ pub(crate) async fn get(State(app): State<App>, request: Request) -> Result<Resp
     };
     dead.message = whole.message;
     Ok(view.json(&DeadLetterView {
-        payload_lost,
+        payload_lost: payload_lost || dead.reason == DeadReason::MailboxFull,
         ..DeadLetterView::new(&dead, clock())
     }))
 }
@@ -165,7 +165,7 @@ fn deliverable(state: &state::State, scope: &Scope, name: Option<&Name>) -> Vec<
     };
     let mut listens = BTreeMap::new();
     let found = all().filter(|&dead| {
-        dead.reason != DeadReason::PayloadLost
+        !matches!(dead.reason, DeadReason::PayloadLost | DeadReason::MailboxFull)
             && *listens
                 .entry(&dead.address)
                 .or_insert_with(|| state.recipients(&dead.address).is_ok())

@@ -74,7 +74,7 @@ pub struct NamespaceSettings {
     /// Maximum memory that all replicas reserve, such as 16GiB
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory: Option<u64>,
-    /// Maximum size of uploaded code, checkpoints and the states of keys, such as 10GiB
+    /// Maximum size of uploaded code, checkpoints, timers and the states of keys, such as 10GiB
     #[arg(long, value_name = "SIZE", value_parser = size)]
     blobs: Option<u64>,
     /// Maximum size of the messages in mailboxes and inboxes, such as 256MiB
@@ -271,7 +271,9 @@ fn show(output: &Output, view: &NamespaceView) -> Result<(), CliError> {
     }
     let fields = NamespaceView::head(true).into_iter().zip(view.cells(true));
     let rows = fields.map(|(field, value)| vec![format!("{}:", field.to_lowercase()), value]);
-    print(aligned(rows).as_bytes())?;
+    let usage = view.usage;
+    let timers = format!("{} ({} of the blobs)", usage.timers, bytes(usage.timer_bytes));
+    print(aligned(rows.chain([vec!["timers:".to_owned(), timers]])).as_bytes())?;
     print_captured(view)?;
     match exceeded(view) {
         Some(table) => print(format!("These exceed its settings:\n{table}").as_bytes()),

@@ -144,11 +144,11 @@ pub struct SpecArgs {
     /// rest (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) subscribe: Vec<String>,
-    /// Allow sending messages to addresses outside the agent's prefix (its name up to the first `-` or `.`), such as
+    /// Allow sending messages to addresses outside the agent's namespace or deployment, such as
     /// `billing-*` or `topic:orders.>`, where `>` matches the rest of a topic (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) allow_send: Vec<String>,
-    /// Allow calls through Quorate's proxy to agents outside the agent's prefix, which is its name up to the first `-` or `.`
+    /// Allow calls through Quorate's proxy to agents outside the agent's namespace or deployment
     /// (repeatable)
     #[arg(long, value_name = "PATTERN")]
     pub(crate) allow_call: Vec<String>,

@@ -166,7 +166,11 @@ fn details(dead: &DeadLetterView) -> String {
         .chain(headers)
         .map(|(name, value)| vec![name.to_owned(), value]);
     if dead.payload_lost {
-        return aligned(rows) + &format!("\n(the payload of {} is lost)\n", bytes(message.bytes));
+        return aligned(rows)
+            + &match message.bytes {
+                0 => "\n(the payload was not stored)\n".to_owned(),
+                size => format!("\n(the payload of {} is lost)\n", bytes(size)),
+            };
     }
     // In the table it would make each line as long as itself.
     aligned(rows) + &format!("\n{}\n", escaped_text(&payload(message)))

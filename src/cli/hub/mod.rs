@@ -109,7 +109,8 @@ pub struct InboxFields {
     /// Time that a reader has to acknowledge a message before it is redelivered [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ack: Option<u64>,
-    /// Number of failed delivery attempts after which a message becomes a dead letter [default: 5]
+    /// Number of failed delivery attempts after which a message becomes a dead letter; with the default, it is also retried
+    /// for 15 minutes, or for a day if it has an ordering key [default: 5]
     #[arg(long, value_name = "COUNT")]
     max_attempts: Option<u32>,
     /// Maximum number of messages in the inbox, including its dead letters [default: 100000]

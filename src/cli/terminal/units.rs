@@ -83,7 +83,7 @@ type Field = (
     fn(&str) -> Result<u64, String>,
 );
 
-const FIELDS: [Field; 24] = [
+const FIELDS: [Field; 26] = [
     ("/resources", "cpu", "cpu_millis", cpu),
     ("/resources", "memory", "memory_bytes", size),
     ("", "stop_grace", "stop_grace_seconds", seconds),
@@ -108,6 +108,8 @@ const FIELDS: [Field; 24] = [
     ("/retry", "max_delay", "max_delay_seconds", seconds),
     ("/retry", "timers", "timer_seconds", seconds),
     ("/retry", "messages", "message_seconds", seconds),
+    ("/retry", "ordered", "ordered_seconds", seconds),
+    ("/retry", "requests", "request_seconds", seconds),
 ];
 
 /// Turns `memory = "256MiB"` and the like in a part of a spec into what the API takes.

@@ -98,7 +98,7 @@ pub struct DeadLetterView {
     pub age_seconds: u64,
     /// The number of failed delivery attempts.
     pub attempts: u32,
-    /// Whether the payload is omitted because it is lost. Lists set this only if the reason is `payload_lost`.
+    /// Whether the payload is omitted because it is lost. Lists set this only if the reason is `payload_lost` or `mailbox_full`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payload_lost: bool,
     /// The message.
@@ -121,7 +121,7 @@ impl DeadLetterView {
             died_at: dead.at,
             age_seconds: age(dead.at, now),
             attempts: dead.attempts,
-            payload_lost: dead.reason == DeadReason::PayloadLost,
+            payload_lost: matches!(dead.reason, DeadReason::PayloadLost | DeadReason::MailboxFull),
             message: MessageView::from(&last),
         }
     }

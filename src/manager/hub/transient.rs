@@ -168,7 +168,7 @@ impl Hub {
     ) -> Result<SendAck, HubError> {
         let route = |state: &State| {
             let who = state.resolve_caller(caller)?;
-            who.may_send(&post.to)?;
+            state.check_send(&who, &post.to)?;
             let mailboxes = state.recipients(&post.to)?;
             let ways: Vec<_> = mailboxes.iter().filter_map(|id| way(state, id)).collect();
             if ways.is_empty() && !mailboxes.is_empty() && !post.to.fans_out() {

@@ -112,7 +112,8 @@ async fn answer(
             let state = core.consensus.objects();
             let who = state.resolve_caller(&author.caller(stamp));
             let targets = commit.send.iter().map(|post| &post.to);
-            let denied = targets.filter(|to| who.as_ref().is_ok_and(|who| who.may_send(to).is_err()));
+            let denied =
+                targets.filter(|to| who.as_ref().is_ok_and(|who| state.check_send(who, to).is_err()));
             denied.take(1).cloned().collect()
         }
         _ => Vec::new(),

@@ -213,7 +213,7 @@ pub struct NamespaceQuota {
     pub cpu_millis: Option<u64>,
     /// The memory that all replicas reserve, in bytes.
     pub memory_bytes: Option<u64>,
-    /// The size of bundles, checkpoints, saves, the states of keys, configs and secrets, in bytes.
+    /// The size of bundles, checkpoints, saves, the states of keys, timers, configs and secrets, in bytes.
     pub blob_bytes: Option<u64>,
     /// The size of the messages in mailboxes and inboxes, in bytes.
     pub mailbox_bytes: Option<u64>,
@@ -242,10 +242,16 @@ pub struct NamespaceUsage {
     pub cpu_millis: u64,
     /// The memory that all replicas reserve, in bytes.
     pub memory_bytes: u64,
-    /// The size of bundles, checkpoints, saves, the states of keys, configs and secrets, in bytes.
+    /// The size of bundles, checkpoints, saves, the states of keys, timers, configs and secrets, in bytes.
     pub blob_bytes: u64,
     /// The size of the messages in mailboxes and inboxes, in bytes.
     pub mailbox_bytes: u64,
+    /// The number of timers.
+    #[serde(default)]
+    pub timers: u64,
+    /// The size of the timers, in bytes. It is part of `blob_bytes`.
+    #[serde(default)]
+    pub timer_bytes: u64,
 }
 
 /// The settings of a namespace, which an admin chooses.

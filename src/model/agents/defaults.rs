@@ -6,7 +6,7 @@
 //!
 //! To add a default, append an entry to [`DEFAULTS`].
 
-use crate::{AgentSpec, Handover, Versions};
+use crate::{AgentSpec, Handover, Versions, hub::RetryPolicy};
 
 /// One setting that new agents get without asking for it.
 struct SafeDefault {
@@ -40,6 +40,18 @@ const DEFAULTS: &[SafeDefault] = &[
         add: AgentSpec::keep_image,
         inherit: AgentSpec::inherit_image,
     },
+    SafeDefault {
+        since: 5,
+        flag: "--set retry.messages=15m --set retry.ordered=1d --set retry.requests=0s",
+        add: add_retry,
+        inherit: inherit_retry,
+    },
+    SafeDefault {
+        since: 5,
+        flag: "--set trust_prefix=false",
+        add: |spec| spec.trust_prefix = spec.trust_prefix.or(Some(false)),
+        inherit: |spec, current| spec.trust_prefix = spec.trust_prefix.or(current.trust_prefix),
+    },
 ];
 
 fn keep_files(spec: &mut AgentSpec) {
@@ -50,6 +62,31 @@ fn keep_files(spec: &mut AgentSpec) {
     if has_one_copy && !saves_itself {
         spec.files.get_or_insert_default();
     }
+}
+
+fn sets_attempts(spec: &AgentSpec) -> bool {
+    spec.mailbox
+        .as_ref()
+        .is_some_and(|mailbox| mailbox.sets_attempts())
+}
+
+fn add_retry(spec: &mut AgentSpec) {
+    if spec.retry.is_none() && !sets_attempts(spec) {
+        spec.retry = Some(Box::new(RetryPolicy::STANDARD));
+    }
+}
+
+fn inherit_retry(spec: &mut AgentSpec, current: &AgentSpec) {
+    // Old logs replay through this, and an agent that never had a schedule gets none.
+    if current.since() < 5 || current.retry.is_none() && !sets_attempts(current) {
+        return;
+    }
+    // `agent update` sends the default back, where it would override the new `max_attempts`.
+    let is_unchanged = spec.retry == current.retry && spec.retry.as_deref() == Some(&RetryPolicy::STANDARD);
+    if is_unchanged && sets_attempts(spec) && !sets_attempts(current) {
+        spec.retry = None;
+    }
+    add_retry(spec);
 }
 
 impl AgentSpec {
@@ -118,6 +155,29 @@ mod tests {
             let is_missing = spec(fields.clone()).missing_defaults().contains(&"--keep-files");
             assert_eq!(is_missing, keeps, "{fields}");
         }
+    }
+
+    #[test]
+    fn an_agent_has_the_standard_retries_while_it_chooses_no_others() {
+        let standard = Some(RetryPolicy::STANDARD);
+        let cases = [
+            (json!({}), standard),
+            (json!({"mailbox": {"ack_seconds": 60}}), standard),
+            (json!({"mailbox": {"max_attempts": 2}}), None),
+            (json!({"retry": {}}), Some(RetryPolicy::default())),
+        ];
+        for (first, _) in &cases {
+            let current = created(first.clone());
+            for (fields, expected) in &cases {
+                let mut next = spec(fields.clone());
+                next.inherit_defaults(&current);
+                assert_eq!(next.retry.as_deref(), expected.as_ref(), "{first}, then {fields}");
+                assert_eq!(next, created(fields.clone()));
+            }
+        }
+        let mut updated = spec(json!({"mailbox": {"max_attempts": 2}, "retry": standard}));
+        updated.inherit_defaults(&created(json!({})));
+        assert_eq!(updated.retry, None);
     }
 
     #[test]

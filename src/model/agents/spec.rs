@@ -146,7 +146,7 @@ pub struct AgentSpec {
     #[serde(default)]
     #[schema(max_items = 256)]
     pub subscribe: Vec<TopicPattern>,
-    /// What the agent may send to, call and read outside its own name prefix.
+    /// What the agent may send to, call and read in addition to the defaults.
     #[serde(default)]
     pub allow: Option<Box<Allow>>,
     /// The limits and retry settings of the agent's mailboxes.
@@ -220,6 +220,11 @@ pub struct AgentSpec {
     /// field. An update that omits it leaves it unchanged, and viewers do not see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_deploy: Option<Box<LastDeploy>>,
+    /// Whether the agent and others with its name prefix may call and send to each other without `allow`, if none of them sets
+    /// this to false. It is false for a new agent, which then trusts only its namespace and its deployment. An update or a rollback
+    /// that omits it leaves it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trust_prefix: Option<bool>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::next::Motto::is_none")]
@@ -280,7 +285,8 @@ named!(
         "files",
         "at_most_once",
         "sync",
-        "last_deploy"
+        "last_deploy",
+        "trust_prefix"
     ]
 );
 
@@ -318,6 +324,8 @@ impl AgentSpec {
         if self.conflict_choices().next().is_some()
             || self.last_deploy.is_some()
             || self.mentions_kept_image()
+            || self.trust_prefix.is_some()
+            || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())
         {
             return 5;
         }
@@ -389,6 +397,7 @@ impl AgentSpec {
             files: self.files.clone(),
             sync: self.sync,
             last_deploy: self.last_deploy.clone(),
+            trust_prefix: self.trust_prefix,
             ..other.clone()
         };
         *self == but_for_policies

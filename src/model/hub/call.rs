@@ -226,8 +226,8 @@ pub struct SendAck {
     pub number: u64,
     /// The number of mailboxes that accepted the message.
     pub recipients: u32,
-    /// The number of mailboxes that rejected the message because they were full. This can be nonzero only for a message with
-    /// several recipients.
+    /// The number of mailboxes that rejected the message because they were full. This can be nonzero only for a request with
+    /// several recipients, or for a broadcast that reaches other namespaces.
     pub refused: u32,
     /// Whether a message with this id was already accepted. If so, this is the response to the original message.
     pub repeated: bool,

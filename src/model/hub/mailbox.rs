@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use utoipa::ToSchema;
 
-use super::{Address, Message, Sender};
+use super::{Address, Message, MessageKind, Sender};
 use crate::{AgentId, Name, ReplicaId, Timestamp, encoding::named::named};
 
 /// A healthy leader commits the end of a deadline at once. One that is committed this much later has passed during an outage.
@@ -47,7 +47,7 @@ pub struct LetterCounts {
     pub dead_lettered: u64,
     /// Dead letters that were resent.
     pub resent: u64,
-    /// Dead letters that an operator removed or that expired after 14 days, and messages that were purged from their mailbox.
+    /// Dead letters that an operator removed, failed requests that expired after 14 days, and messages that were purged from their mailbox.
     pub purged: u64,
 }
 
@@ -67,6 +67,8 @@ pub enum DeadReason {
     MailboxRemoved,
     /// No manager has an intact copy of the payload.
     PayloadLost,
+    /// The mailbox was full, and missed this broadcast and possibly later ones. The payload was not stored.
+    MailboxFull,
 }
 
 /// A letter that was not delivered, and waits for an operator.
@@ -94,3 +96,12 @@ pub struct DeadLetter {
 }
 
 named!(DeadLetter, omit & []);
+
+impl DeadLetter {
+    /// Whether its sender may believe that it was handled. Such a letter fails health, and never expires.
+    ///
+    /// The caller of a request got an error instead of a reply. The gateway is the exception: it may have answered 202.
+    pub fn is_loss(&self) -> bool {
+        self.message.post.kind != MessageKind::Request || matches!(self.message.sender, Sender::Webhook(_))
+    }
+}

@@ -16,6 +16,12 @@ use crate::{
 /// The subscriptions of one agent or inbox at most, and the entries of each list of [`Allow`].
 pub const MAX_SUBSCRIPTIONS: usize = 256;
 
+/// The label that agents share if they are deployed together. Its value is the name of the first one.
+pub const DEPLOYMENT_LABEL: &str = "quorate.deployment";
+
+/// The label that has the Compose project of a service's agent.
+pub const PROJECT_LABEL: &str = "compose.project";
+
 /// Some addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AddressPattern {
@@ -100,9 +106,9 @@ text_schema!(
     326
 );
 
-/// An agent's permissions in addition to the defaults. By default, an agent may send to and call agents with the same name prefix
-/// (the name up to its first `-` or `.`), and may send to and read topics that start with that prefix or that its spec subscribes
-/// to.
+/// An agent's permissions in addition to the defaults. By default, an agent may send to and call the agents that have its name prefix
+/// (the name up to its first `-` or `.`) and are in its namespace or its deployment. It may send to and read topics that start with
+/// that prefix or that its spec subscribes to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct Allow {
@@ -126,7 +132,8 @@ pub struct MailboxPolicy {
     /// The time that a receiver has to acknowledge a message, in seconds. After that, the attempt counts as failed.
     #[schema(minimum = 1, maximum = 86400, default = 30)]
     pub ack_seconds: u32,
-    /// The number of failed attempts after which a message becomes a dead letter.
+    /// The number of failed attempts after which a message becomes a dead letter, once its time in `retry` has passed too.
+    /// Any other value than the default turns off the default `retry`.
     #[schema(minimum = 1, maximum = 1000, default = 5)]
     pub max_attempts: u32,
     /// The maximum number of messages in the mailbox, including dead letters.
@@ -164,7 +171,34 @@ impl MailboxPolicy {
 }
 
 impl AgentSpec {
-    /// Whether it may send to an address. A reply needs no leave: only who got the request can send one.
+    /// Whether it and another agent with its name prefix may reach each other without `allow`, outside a namespace.
+    pub fn trusts(&self, other: &Self) -> bool {
+        let share = |label| {
+            self.labels
+                .get(label)
+                .is_some_and(|own| other.labels.get(label) == Some(own))
+        };
+        self.name == other.name
+            || self.trust_prefix != Some(false) && other.trust_prefix != Some(false)
+            || share(DEPLOYMENT_LABEL)
+            || share(PROJECT_LABEL)
+    }
+
+    /// Whether `allow.send` matches an address.
+    pub fn allows_send(&self, to: &Address) -> bool {
+        let mut patterns = self.allow.iter().flat_map(|allow| &allow.send);
+        patterns.any(|pattern| pattern.matches(to))
+    }
+
+    /// Whether `allow.call` matches an agent.
+    pub fn allows_call(&self, agent: &Name) -> bool {
+        let mut patterns = self.allow.iter().flat_map(|allow| &allow.call);
+        patterns.any(|pattern| pattern.matches(agent))
+    }
+
+    /// Whether it may send to an address, as far as the names decide that. The managers also check [`Self::trusts`].
+    ///
+    /// A reply needs no permission, because only the receiver of the request can send one.
     pub fn may_send(&self, to: &Address) -> bool {
         let is_its_own = match to {
             Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _) => {
@@ -176,14 +210,12 @@ impl AgentSpec {
             Address::Reply(_) => true,
             Address::Inbox(_) | Address::Container(_) | Address::All => false,
         };
-        let mut opened = self.allow.iter().flat_map(|allow| &allow.send);
-        is_its_own || opened.any(|pattern| pattern.matches(to))
+        is_its_own || self.allows_send(to)
     }
 
-    /// Whether it may call an agent through the proxy.
+    /// Whether it may call an agent through the proxy, as far as the names decide that.
     pub fn may_call(&self, agent: &Name) -> bool {
-        let mut opened = self.allow.iter().flat_map(|allow| &allow.call);
-        name_prefix(agent) == name_prefix(&self.name) || opened.any(|pattern| pattern.matches(agent))
+        name_prefix(agent) == name_prefix(&self.name) || self.allows_call(agent)
     }
 
     /// Whether it may subscribe to these topics.

@@ -5,7 +5,7 @@ pub type Gauge = (&'static str, &'static str);
 
 pub const PROBLEMS: Gauge = (
     "quorate_health_problems",
-    "Objects that fail a `check` of cluster health: services, schedules, pools, disks, engines, clocks, adoption or settings.",
+    "Objects that fail a `check` of cluster health: services, schedules, dead_letters, retries, pools, disks, engines, clocks, adoption or settings.",
 );
 pub const READY_REPLICAS: Gauge = (
     "quorate_service_ready_replicas",

@@ -287,6 +287,9 @@ impl State {
         if self.is_v5() {
             Arc::make_mut(&mut spec).narrow_access_to(current);
         }
+        if spec.trust_prefix != current.trust_prefix {
+            Arc::make_mut(&mut spec).trust_prefix = current.trust_prefix;
+        }
         // It does not change `sync` either.
         if spec.sync != current.sync {
             Arc::make_mut(&mut spec).sync = current.sync;

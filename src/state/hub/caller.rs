@@ -226,6 +226,36 @@ impl State {
         }
     }
 
+    /// Whether an agent has the name prefix of the caller, but neither its namespace nor its trust.
+    fn is_stranger(&self, caller: &AgentSpec, name: &Name) -> bool {
+        let agent = || self.agent(*self.index.agent_names.get(name)?);
+        self.namespace_of(name).is_none() && agent().is_some_and(|agent| !caller.trusts(&agent.spec))
+    }
+
+    /// Checks that a caller may send to an address.
+    ///
+    /// # Errors
+    /// Those of [`ResolvedCaller::may_send`].
+    pub fn check_send(&self, who: &ResolvedCaller, to: &Address) -> Result<(), HubError> {
+        who.may_send(to)?;
+        if let (Address::Agent(name) | Address::Replica(name, _) | Address::Key(name, _), Some(spec)) =
+            (to, &who.spec)
+            && !spec.allows_send(to)
+            && self.is_stranger(spec, name)
+        {
+            return Err(HubErrorKind::Forbidden.because(format!(
+                "agent `{}` may not send to `{to}`, which was deployed separately: add `{name}` to `allow.send` in its spec",
+                spec.name
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether an agent may call another one through the proxy.
+    pub fn may_call(&self, caller: &AgentSpec, name: &Name) -> bool {
+        caller.allows_call(name) || caller.may_call(name) && !self.is_stranger(caller, name)
+    }
+
     fn resolve_webhook(&self, id: AgentId) -> Result<ResolvedCaller, HubError> {
         let protocol = self.agent(id).and_then(|agent| agent.spec.exposed_as());
         let from = match protocol {
@@ -317,7 +347,10 @@ impl State {
                 "`{to}` matches more than {MAX_RECIPIENTS} mailboxes, the limit for one message: use several topics"
             )));
         }
-        all.retain(|id| self.owner(id).is_none_or(|agent| listens(agent)));
+        // A subscription collects messages while its agent is stopped.
+        let is_subscription = self.is_v5() && matches!(to, Address::Topic(_));
+        let collects = |agent: &Agent| listens(agent) || is_subscription && agent.desired == Desired::Stopped;
+        all.retain(|id| self.owner(id).is_none_or(|agent| collects(agent)));
         Ok(all)
     }
 }

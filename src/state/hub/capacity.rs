@@ -5,6 +5,9 @@
 //!
 //! For a mailbox outside all namespaces, the unused part of each quota `mailbox_bytes` counts as used. A message within such a quota
 //! may use all of the hub.
+//!
+//! A broadcast is rejected unless it fits all recipients in its own namespace. A full mailbox of another namespace is skipped, and
+//! gets a dead letter, so that no team can block the topics of another.
 
 use std::ops::{Add, Sub};
 
@@ -12,7 +15,10 @@ use super::{HubTotals, MAX_HUB_BYTES};
 use crate::{
     State,
     model::{
-        hub::{Address, HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, Sender},
+        hub::{
+            Address, HubError, HubErrorKind, MailboxId, MailboxPolicy, Message, MessageKind, OutgoingMessage,
+            Sender,
+        },
         name_prefix,
     },
 };
@@ -65,6 +71,8 @@ pub(super) struct FanOut {
     empty: u64,
     /// The bytes that are reserved for the quotas of namespaces. Summing them visits every namespace, so it is done once per message.
     reserved: u64,
+    /// The bytes of the copies that are admitted, but not stored yet.
+    pending: u64,
 }
 
 impl FanOut {
@@ -73,6 +81,7 @@ impl FanOut {
         all: 1,
         empty: 1,
         reserved: 0,
+        pending: 0,
     };
 }
 
@@ -118,7 +127,34 @@ impl State {
             all: recipients.len() as u64,
             empty: empty.count() as u64,
             reserved,
+            pending: 0,
         }
+    }
+
+    /// Whether a broadcast is rejected if this recipient is full. A request needs only one reply, so it needs no particular recipient.
+    pub(crate) fn must_reach(&self, id: &MailboxId, post: &OutgoingMessage) -> bool {
+        if !self.is_v5() || !post.to.fans_out() || post.kind == MessageKind::Request {
+            return false;
+        }
+        let own = post.to.owner().and_then(|topic| self.namespace_of(topic));
+        own.map(|one| &one.name) == self.namespace_of_mailbox(id).map(|one| &one.name)
+    }
+
+    /// The first full recipient that a broadcast [must reach](Self::must_reach), with the error for the sender.
+    pub(super) fn full_recipient<'a>(
+        &self,
+        message: &Message,
+        recipients: &'a [MailboxId],
+    ) -> Option<(&'a MailboxId, HubError)> {
+        let mut fan_out = None;
+        for id in recipients.iter().filter(|id| self.must_reach(id, &message.post)) {
+            let fan_out = fan_out.get_or_insert_with(|| self.fan_out(recipients));
+            if !self.has_room(id, message, *fan_out) {
+                return Some((id, self.full(id, message, *fan_out)));
+            }
+            fan_out.pending += message.post.weight();
+        }
+        None
     }
 
     fn usage_of(&self, id: &MailboxId) -> Usage {
@@ -130,7 +166,7 @@ impl State {
 
     pub(super) fn fits_cluster(&self, id: &MailboxId, message: &Message, fan_out: FanOut) -> bool {
         let (free, weight) = (
-            MAX_HUB_BYTES.saturating_sub(self.hub_totals().bytes),
+            MAX_HUB_BYTES.saturating_sub(self.hub_totals().bytes + fan_out.pending),
             message.post.weight(),
         );
         let free = match (fan_out.reserved > 0).then(|| self.namespace_of_mailbox(id)) {
@@ -183,7 +219,7 @@ impl State {
             && address.owner().map(name_prefix) != Some(name_prefix(topic.as_str()))
         {
             return HubErrorKind::MailboxFull.because(format!(
-                "no subscriber of topic `{topic}` has room for the message: try again later"
+                "a subscriber of topic `{topic}` has no room for the message: try again later, or look for it with `quorate hub mailbox`"
             ));
         }
         let (policy, used, dead) = (self.policy_of(id), self.usage_of(id), self.dead_letters_of(id));

@@ -1,11 +1,12 @@
-//! Dead letters. Each one counts against its mailbox until it is sent again, purged or old, so none pushes another one out.
+//! Dead letters. Each one counts against its mailbox until it is resent or purged, so none pushes another one out, and a
+//! mailbox that is full of them rejects new messages. Only those of requests, whose callers got an error, also expire.
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
 use smol_str::SmolStr;
 
 use super::{
-    HubIndex, Usage, Work,
+    HubIndex, MAX_HUB_BYTES, Usage, Work,
     mailbox::{EntryEvent, MailboxEntry},
     replies::is_from_gateway,
 };
@@ -14,7 +15,7 @@ use crate::{
     command::{Outcome, Rejection},
     model::{
         EventType, ObjectKind, Subject, Timestamp,
-        hub::{Address, DeadLetter, DeadReason, MailboxId, OrderingKey},
+        hub::{Address, DeadLetter, DeadReason, MailboxId, Message, OrderingKey, OutgoingMessage, Sender},
     },
 };
 
@@ -34,6 +35,14 @@ impl HubIndex {
         );
         *of_mailbox = *of_mailbox + usage;
         self.dead = self.dead + usage;
+        if dead.is_loss() {
+            *self.losses.entry(dead.address.clone()).or_default() += 1;
+        } else {
+            self.failed_requests.insert(dead.number);
+        }
+        if dead.reason == DeadReason::MailboxFull {
+            self.overflowed.insert(dead.mailbox.clone());
+        }
         self.dead_firings.extend(as_firing(dead));
         if dead.message.post.to.key().is_some() {
             let keys = self.dead_of_keys.entry(dead.mailbox.clone()).or_default();
@@ -51,6 +60,14 @@ impl HubIndex {
             self.dead_of.insert(dead.mailbox.clone(), before - usage);
         }
         self.dead = self.dead - usage;
+        if !dead.is_loss() {
+            self.failed_requests.remove(&dead.number);
+        } else if let Some(count @ 2..) = self.losses.remove(&dead.address) {
+            self.losses.insert(dead.address.clone(), count - 1);
+        }
+        if dead.reason == DeadReason::MailboxFull {
+            self.overflowed.remove(&dead.mailbox);
+        }
         as_firing(dead).and_then(|firing| self.dead_firings.remove(&firing));
         if let Some(keys) = self.dead_of_keys.get_mut(&dead.mailbox) {
             keys.remove(dead.number, &dead.message);
@@ -89,12 +106,14 @@ impl State {
             message: letter.message,
         };
         let (is_first, address) = (!self.index.hub.dead_of.contains_key(id), dead.address.clone());
+        // The event could overflow the next subscriber, and so on through all of them.
+        let is_missed_event = reason == DeadReason::MailboxFull && dead.message.sender == Sender::Cluster;
         self.merge_dead_firing(&mut dead);
         self.index.hub.note_dead(&dead);
         self.count_dead_letter(&dead);
         self.dead_letters.insert(dead.number, Arc::new(dead));
         self.touch(ObjectKind::Mailbox);
-        if is_first {
+        if is_first && !is_missed_event {
             let words =
                 format!("a message for `{address}` was not delivered: see `quorate hub dead-letters ls`");
             self.tell_of(
@@ -103,6 +122,30 @@ impl State {
                 (EventType::DeadLetters, words),
             );
         }
+    }
+
+    /// Records that a full mailbox has missed a message whose sender got no error.
+    ///
+    /// The record exceeds the mailbox's limits, so there is only one until it is purged, and it has no payload.
+    pub(super) fn record_missed(&mut self, id: &MailboxId, message: &Message) {
+        if !self.is_v5() || self.index.hub.overflowed.contains(id) {
+            return;
+        }
+        let post = OutgoingMessage::new(message.post.id.clone(), message.post.to.clone(), "");
+        if self.hub_totals().bytes + post.weight() > MAX_HUB_BYTES {
+            return;
+        }
+        let record = Message::new(
+            message.number,
+            (message.sender, message.from.clone()),
+            self.now,
+            post,
+        );
+        let letter = MailboxEntry::new(Arc::new(record), self.now, 0);
+        self.change_mailbox(id, |_, events| {
+            events.push((EntryEvent::Accepted, letter.clone()));
+            events.push((EntryEvent::Dead(DeadReason::MailboxFull), letter));
+        });
     }
 
     /// Replaces the last dead firing of the same timer, so that a failing timer cannot fill its mailbox.
@@ -141,6 +184,13 @@ impl State {
     pub(super) fn resend(&mut self, numbers: &[u64]) -> Decision {
         let mut ways = Vec::new();
         for dead in numbers.iter().filter_map(|number| self.dead_letters.get(number)) {
+            if dead.reason == DeadReason::MailboxFull {
+                return Err(Rejection::Busy(format!(
+                    "dead letter {} cannot be resent, because its full mailbox did not store the message: have its sender \
+                     repeat it, and purge the dead letter",
+                    dead.number
+                )));
+            }
             // The agent may no longer be keyed.
             let to = &dead.message.post.to;
             let found = self.recipients(to.key().map_or(&dead.address, |_| to));
@@ -188,18 +238,31 @@ impl State {
         Outcome::DeadLetters(purged)
     }
 
+    /// The numbers of the dead letters that expire, with their times, the earliest first. Before cluster version 5, all did.
+    fn expiring_dead_letters(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        let numbers: Box<dyn Iterator<Item = &u64>> = if self.is_v5() {
+            Box::new(self.index.hub.failed_requests.iter())
+        } else {
+            Box::new(self.dead_letters.keys())
+        };
+        let letters = numbers.filter_map(|number| self.dead_letter(*number));
+        letters.map(|dead| {
+            (
+                dead.number,
+                dead.at.after(KEEP_FOR).max(self.retention_resumes_at()),
+            )
+        })
+    }
+
     pub(super) fn dead_letters_due(&self) -> Option<Timestamp> {
-        self.dead_letters
-            .get_min()
-            .map(|(_, oldest)| oldest.at.after(KEEP_FOR).max(self.retention_resumes_at()))
+        self.expiring_dead_letters().next().map(|(_, due)| due)
     }
 
     pub(super) fn forget_dead_letters(&mut self, work: &mut Work) {
         let old = self
-            .dead_letters
-            .values()
-            .take_while(|dead| dead.at.after(KEEP_FOR).max(self.retention_resumes_at()) <= self.now);
-        let old: Vec<_> = old.take(work.0).map(|dead| dead.number).collect();
+            .expiring_dead_letters()
+            .take_while(|(_, due)| *due <= self.now);
+        let old: Vec<_> = old.take(work.0).map(|(number, _)| number).collect();
         work.spend(old.len());
         self.purge(&old);
     }
@@ -220,6 +283,11 @@ impl State {
     /// The mailboxes that have dead letters, including deleted ones, with the number and size of those letters.
     pub fn dead_letter_usage(&self) -> impl Iterator<Item = (&MailboxId, &Usage)> {
         self.index.hub.dead_of.iter()
+    }
+
+    /// The addresses that have [losses](DeadLetter::is_loss), with the number of those.
+    pub fn losses(&self) -> impl ExactSizeIterator<Item = (&Address, &u64)> {
+        self.index.hub.losses.iter()
     }
 
     /// What the dead letters of a mailbox take.

@@ -49,7 +49,6 @@ impl MailboxEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryEvent {
     Accepted,
-    Refused,
     Resent,
     Delivered,
     Acknowledged,
@@ -60,7 +59,6 @@ impl EntryEvent {
     pub(super) fn count(self, letter: &MailboxEntry, counts: &mut LetterCounts) {
         match self {
             Self::Accepted => counts.accepted += 1,
-            Self::Refused => counts.refused += 1,
             Self::Resent => counts.resent += 1,
             Self::Delivered => counts.redelivered += u64::from(letter.deliveries > 1),
             Self::Acknowledged => counts.acknowledged += 1,

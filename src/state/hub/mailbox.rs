@@ -207,6 +207,11 @@ impl Mailbox {
         self.holds.get(&series).copied()
     }
 
+    /// The series that a receiver holds, or that wait for a retry.
+    pub(super) fn held_series(&self) -> impl Iterator<Item = OrderingKey> {
+        self.holds.keys().copied()
+    }
+
     /// The series whose first message is the most urgent and oldest.
     pub(super) fn next(&self) -> Option<Head> {
         let heads = [&self.index.ready, &self.index.firings.ready].map(OrdSet::get_min);
@@ -400,7 +405,7 @@ impl Mailbox {
     pub(super) fn step(&mut self, retries: Retries, fates: &mut EntryEvents) -> Option<usize> {
         let now = retries.now;
         let Some(&(_, timer)) = self.index.timers.get_min().filter(|(due, _)| *due <= now) else {
-            return self.step_positions(now);
+            return self.step_positions(retries);
         };
         match timer {
             Timer::Hold(series) => {

@@ -124,6 +124,12 @@ pub(super) struct HubIndex {
     purged: Usage,
     dead: Usage,
     dead_of: OrdMap<MailboxId, Usage>,
+    /// The number of [losses](crate::model::hub::DeadLetter::is_loss) at each address.
+    losses: OrdMap<Address, u64>,
+    /// The other dead letters, which expire.
+    failed_requests: OrdSet<u64>,
+    /// The mailboxes that have a dead letter for missed broadcasts.
+    overflowed: OrdSet<MailboxId>,
     dead_of_keys: OrdMap<MailboxId, keys::KeyBacklogs>,
     /// The dead letters that are timer firings, by mailbox, series and timer.
     dead_firings: OrdSet<(MailboxId, OrderingKey, SmolStr, u64)>,
@@ -303,7 +309,6 @@ impl State {
                 self.name_payload(&letter.message);
                 self.reopen_request(&letter.message);
             }
-            EntryEvent::Refused => {}
             EntryEvent::Delivered if letter.deliveries > 1 => {}
             EntryEvent::Delivered => self.confirm(id, &letter.message, "delivered"),
             EntryEvent::Acknowledged => {

@@ -14,6 +14,7 @@ use super::{
     caller::Holder,
     capacity::FanOut,
     mailbox::{EntryEvent, MailboxEntry},
+    retries::Retries,
     send::seconds,
 };
 use crate::{
@@ -43,10 +44,23 @@ pub struct Unsettled {
 }
 
 impl Unsettled {
-    fn fail(&mut self, why: &SmolStr, policy: MailboxPolicy) {
-        (self.attempts, self.failure) = (self.attempts + 1, why.clone());
-        self.doom = (self.attempts >= policy.max_attempts).then_some(DeadReason::Attempts);
+    /// Counts a failed attempt, and returns the time of the next one, if there is one.
+    fn fail(&mut self, why: &SmolStr, rules: Rules, delay_seconds: u32) -> Option<Timestamp> {
+        self.attempts += 1;
+        self.failure = why.clone();
+        let next = rules
+            .retries
+            .next_in_stream(self.attempts, rules.policy, delay_seconds);
+        self.doom = next.is_none().then_some(DeadReason::Attempts);
+        next
     }
+}
+
+/// The settings of the mailbox that a position belongs to.
+#[derive(Debug, Clone, Copy)]
+struct Rules {
+    policy: MailboxPolicy,
+    retries: Retries,
 }
 
 /// Why nothing is handed out.
@@ -113,12 +127,24 @@ impl Position {
     }
 
     /// Frees it. A failure counts against the first message only, as in a mailbox.
-    fn give_back(&mut self, mut failure: Option<&SmolStr>, policy: MailboxPolicy) {
+    fn give_back(&mut self, mut failure: Option<&SmolStr>, rules: Rules) {
+        let mut next = None;
         for note in self.unsettled.values_mut().filter(|note| note.taken) {
             note.taken = false;
-            failure.take().into_iter().for_each(|why| note.fail(why, policy));
+            if let Some(why) = failure.take() {
+                next = note.fail(why, rules, 0);
+            }
         }
-        self.hold = None;
+        self.rest(next, rules.retries.now);
+    }
+
+    /// Ends the hold, and delivers nothing until a time.
+    fn rest(&mut self, until: Option<Timestamp>, now: Timestamp) {
+        self.hold = until.filter(|until| *until > now).map(|until| PositionHold {
+            by: None,
+            cursor: 0,
+            until,
+        });
     }
 
     /// Ends a hold on nothing, and a delay that nothing waits for.
@@ -173,7 +199,8 @@ impl Position {
         })
     }
 
-    fn settle(&mut self, sequences: &[u64], verdict: &Disposition, now: Timestamp, policy: MailboxPolicy) {
+    fn settle(&mut self, sequences: &[u64], verdict: &Disposition, rules: Rules) {
+        let now = rules.retries.now;
         match verdict {
             Disposition::Ack => self
                 .unsettled
@@ -183,24 +210,20 @@ impl Position {
                 dead,
                 reason,
             } => {
-                self.give_back(None, policy);
+                self.give_back(None, rules);
+                let mut until = Some(now.after(seconds(*delay_seconds)));
                 for (_, note) in self
                     .unsettled
                     .iter_mut()
                     .filter(|(sequence, _)| sequences.binary_search(sequence).is_ok())
                 {
-                    note.fail(reason, policy);
+                    until = until.max(note.fail(reason, rules, *delay_seconds));
                     note.doom = dead.then_some(DeadReason::Rejected).or(note.doom);
                 }
-                let until = now.after(seconds(*delay_seconds));
-                self.hold = (until > now).then_some(PositionHold {
-                    by: None,
-                    cursor: 0,
-                    until,
-                });
+                self.rest(until, now);
             }
             Disposition::Extend => {
-                let until = now.after(seconds(policy.ack_seconds));
+                let until = now.after(seconds(rules.policy.ack_seconds));
                 self.hold = self.hold.map(|hold| PositionHold { until, ..hold });
             }
         }
@@ -215,13 +238,14 @@ impl Mailbox {
     }
 
     /// Ends the first hold or delay that is due, and gives how many messages that has touched.
-    pub(super) fn step_positions(&mut self, now: Timestamp) -> Option<usize> {
+    pub(super) fn step_positions(&mut self, retries: Retries) -> Option<usize> {
         let position = self
             .positions
             .values_mut()
-            .find(|one| one.due().is_some_and(|due| due <= now))?;
+            .find(|one| one.due().is_some_and(|due| due <= retries.now))?;
         let why = format!("it was not acknowledged within {} s", self.policy.ack_seconds);
-        Arc::make_mut(position).give_back(Some(&why.into()), self.policy);
+        let policy = self.policy;
+        Arc::make_mut(position).give_back(Some(&why.into()), Rules { policy, retries });
         Some(position.unsettled.len())
     }
 }
@@ -236,11 +260,13 @@ impl State {
         &mut self,
         id: &MailboxId,
         stream: &str,
-        change: impl FnOnce(&mut Position, MailboxPolicy) -> T,
+        change: impl FnOnce(&mut Position, Rules) -> T,
     ) -> T {
+        let retries = self.retries(id);
         self.change_mailbox(id, |mailbox, _| {
             let position = mailbox.positions.entry(stream.into()).or_default();
-            change(Arc::make_mut(position), mailbox.policy)
+            let policy = mailbox.policy;
+            change(Arc::make_mut(position), Rules { policy, retries })
         })
     }
 
@@ -265,8 +291,8 @@ impl State {
         let freed = positions.filter_map(|(stream, position)| Some((stream.clone(), failed(position)?)));
         let crashed = SmolStr::new_static(self.reasons().receiver_exited());
         for (stream, failed) in freed.collect::<Vec<_>>() {
-            self.change_position(id, &stream, |position, policy| {
-                position.give_back(failed.then_some(&crashed), policy)
+            self.change_position(id, &stream, |position, rules| {
+                position.give_back(failed.then_some(&crashed), rules)
             });
         }
     }
@@ -314,8 +340,8 @@ impl State {
             return Ok(FetchResult::default());
         }
         let (cursor, now) = (self.next_number(), self.now);
-        let again = self.change_position(id, stream, |position, policy| {
-            let (by, until) = (Some(who.holder), now.after(seconds(policy.ack_seconds)));
+        let again = self.change_position(id, stream, |position, rules| {
+            let (by, until) = (Some(who.holder), now.after(seconds(rules.policy.ack_seconds)));
             let is_free = position.hold.is_none();
             is_free.then(|| position.take(reading, PositionHold { by, cursor, until }, who.holder.ordinal()))
         });
@@ -379,10 +405,9 @@ impl State {
             let held: Vec<_> = held.map(|number| number - first).collect();
             settled.extend((!held.is_empty()).then(|| (stream.clone(), held)));
         }
-        let now = self.now;
         for (stream, held) in settled {
-            self.change_position(id, &stream, |position, policy| {
-                position.settle(&held, verdict, now, policy)
+            self.change_position(id, &stream, |position, rules| {
+                position.settle(&held, verdict, rules)
             });
             if *verdict == Disposition::Ack {
                 let count = |counts: &mut LetterCounts| {

@@ -216,7 +216,8 @@ impl State {
         if all.is_empty() {
             return 0;
         }
-        let crashed = self.retries(id).failure(self.reasons().receiver_exited(), 0);
+        let mut crashed = self.retries(id).failure(self.reasons().receiver_exited(), 0);
+        crashed.is_crash = true;
         self.change_mailbox(id, |mailbox, fates| {
             let each = all
                 .into_iter()

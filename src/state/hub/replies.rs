@@ -169,6 +169,7 @@ impl State {
             Some(DeadReason::Attempts) => (FAILED, why.to_string()),
             Some(DeadReason::MailboxRemoved) => (FAILED, "mailbox_removed".into()),
             Some(DeadReason::PayloadLost) => (FAILED, "payload_lost".into()),
+            Some(DeadReason::MailboxFull) => (FAILED, "mailbox_full".into()),
             None => (FAILED, "purged".into()),
         };
         self.keep_own_outcome(request, Some(failure));

@@ -11,7 +11,7 @@ use crate::{
     State,
     model::{
         Timestamp,
-        hub::{DEFAULT_TTL_SECONDS, DeadReason, MailboxId, OrderingKey, RetryPolicy},
+        hub::{DEFAULT_TTL_SECONDS, DeadReason, MailboxId, MailboxPolicy, OrderingKey, RetryPolicy},
     },
 };
 
@@ -23,6 +23,8 @@ pub(super) struct Retries {
     pub kept_until: Timestamp,
     timers: Option<RetryPolicy>,
     messages: Option<RetryPolicy>,
+    /// The schedule's delays begin after this many failed attempts. Until then, the reader of an inbox chooses its own.
+    delayed_from: u32,
 }
 
 /// A failed attempt.
@@ -31,6 +33,8 @@ pub(super) struct Failure {
     pub why: SmolStr,
     /// The time of the retry, if the receiver chose it.
     pub retry_at: Option<Timestamp>,
+    /// Whether the receiver exited while it held the message.
+    pub is_crash: bool,
     retries: Retries,
 }
 
@@ -39,20 +43,50 @@ impl Retries {
         Failure {
             why: why.into(),
             retry_at: (delay_seconds > 0).then(|| self.now.after(seconds(delay_seconds))),
+            is_crash: false,
             retries: self,
         }
     }
 
     /// The schedule of a message, and whether it has time left.
-    fn schedule(self, letter: &MailboxEntry) -> Option<(RetryPolicy, bool)> {
-        let (policy, window) = match letter.message.timer {
-            Some(_) => (self.timers?, self.timers?.timer_seconds),
-            None => (self.messages?, self.messages?.message_seconds),
-        };
+    fn schedule(self, letter: &MailboxEntry, has_crashed: bool) -> Option<(RetryPolicy, bool)> {
+        let post = &letter.message.post;
         // Like the time to live, the window starts when the message becomes due or is resent.
-        let ttl = letter.message.post.ttl_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
-        let age = self.now.since(letter.expires.before(seconds(ttl)));
-        Some((policy, age < seconds(window)))
+        let ttl = post.ttl_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
+        let mut age = self.now.since(letter.expires.before(seconds(ttl)));
+        if letter.message.timer.is_some() {
+            return self
+                .timers
+                .map(|policy| (policy, age < seconds(policy.timer_seconds)));
+        }
+        let policy = self.messages?;
+        if policy.is_by_kind() {
+            // A message that has waited for a stopped agent, or behind a backlog, still gets all of its attempts.
+            age = age.min(policy.total_delay(letter.attempts));
+        }
+        Some((policy, age < seconds(policy.window_seconds(post, has_crashed))))
+    }
+
+    /// The time of the next attempt of a message in JetStream, or `None` if it has no attempt left.
+    ///
+    /// The state does not have the message, so its window is measured by the delays. A stream is one series, whatever the
+    /// ordering keys, so `message_seconds` applies.
+    pub(super) fn next_in_stream(
+        self,
+        attempts: u32,
+        policy: MailboxPolicy,
+        delay_seconds: u32,
+    ) -> Option<Timestamp> {
+        let schedule = self
+            .messages
+            .filter(|one| one.is_by_kind() && attempts >= self.delayed_from);
+        let scheduled = schedule.map(|one| one.delay(attempts)).unwrap_or_default();
+        let chosen = seconds(delay_seconds);
+        if attempts < policy.max_attempts {
+            return Some(self.now.after(if chosen.is_zero() { scheduled } else { chosen }));
+        }
+        let has_time = schedule.is_some_and(|one| one.total_delay(attempts) < seconds(one.message_seconds));
+        has_time.then(|| self.now.after(chosen.max(scheduled)))
     }
 }
 
@@ -60,6 +94,8 @@ impl State {
     pub(super) fn retries(&self, id: &MailboxId) -> Retries {
         let spec = self.owner(id).filter(|_| self.is_v3()).map(|agent| &agent.spec);
         let chosen = spec.and_then(|spec| spec.retry.as_deref().copied());
+        let inbox = (self.is_v5() && matches!(id, MailboxId::Inbox(_))).then(|| self.policy_of(id));
+        let inbox = inbox.filter(|policy| !policy.sets_attempts());
         let default = spec
             .filter(|spec| spec.mailbox.is_none())
             .map(|_| RetryPolicy::default());
@@ -67,12 +103,26 @@ impl State {
             now: self.now,
             kept_until: self.retention_resumes_at(),
             timers: chosen.or(default),
-            messages: chosen,
+            messages: chosen.or(inbox.map(|_| RetryPolicy::STANDARD)),
+            delayed_from: inbox.map_or(0, |policy| policy.max_attempts),
         }
+    }
+
+    /// The mailboxes with a message that has failed `max_attempts` times, and is still being retried.
+    pub fn retrying_mailboxes(&self) -> impl Iterator<Item = &MailboxId> {
+        let pending = self.index.hub.due.iter().map(|(_, id)| id);
+        pending.filter(|id| self.mailbox(id).is_some_and(|mailbox| mailbox.is_retrying()))
     }
 }
 
 impl Mailbox {
+    fn is_retrying(&self) -> bool {
+        let mut heads = self.held_series().filter_map(|series| self.queue(series).next());
+        let mut streamed = self.positions.values().flat_map(|one| one.unsettled.values());
+        let most = self.policy.max_attempts;
+        heads.any(|(_, letter)| letter.attempts >= most) || streamed.any(|one| one.attempts >= most)
+    }
+
     /// Counts a failed attempt of a queued message whose series nobody holds.
     pub(super) fn fail(&mut self, number: u64, failure: &Failure, fates: &mut EntryEvents) {
         let most = self.policy.max_attempts;
@@ -85,11 +135,13 @@ impl Mailbox {
         if letter.expires == WITHDRAWN {
             return self.end(number, EntryEvent::Acknowledged, fates);
         }
-        let schedule = failure.retries.schedule(letter);
+        let schedule = failure.retries.schedule(letter, failure.is_crash);
         if letter.attempts >= most && schedule.is_none_or(|(_, has_time)| !has_time) {
             return self.end(number, EntryEvent::Dead(DeadReason::Attempts), fates);
         }
-        let Some((policy, _)) = schedule else { return };
+        let Some((policy, _)) = schedule.filter(|_| letter.attempts >= failure.retries.delayed_from) else {
+            return;
+        };
         let scheduled = failure.retries.now.after(policy.delay(letter.attempts));
         let (until, series) = (failure.retry_at.unwrap_or(scheduled), letter.message.series);
         if letter.message.timer.is_none() {

@@ -8,6 +8,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{
     ResolvedCaller, Work,
+    caller::listens,
     mailbox::{EntryEvent, MailboxEntry, Stage},
 };
 use crate::{
@@ -95,16 +96,19 @@ impl State {
         if self.accepted_before(who.sender, &post.id).is_some() {
             return Ok(());
         }
-        who.may_send(&post.to)?;
+        self.check_send(&who, &post.to)?;
         if let Address::Reply(request) = post.to {
             self.request_for(&who, request)?;
         }
         let (mut recipients, message) = (
-            self.recipients(&post.to)?,
+            self.recipients_of(post)?,
             Message::of_cluster(0, self.now, post.clone()),
         );
         self.remove_over_quota(&mut recipients, post, None)?;
         self.admit_to_key(&message)?;
+        if let Some((_, refusal)) = self.full_recipient(&message, &recipients) {
+            return Err(refusal);
+        }
         let fan_out = self.fan_out(&recipients);
         match recipients.first() {
             Some(first) if !recipients.iter().any(|id| self.has_room(id, &message, fan_out)) => {
@@ -114,14 +118,26 @@ impl State {
         }
     }
 
+    /// The recipients of a message, beginning with those that it must reach, so that the others cannot take their room.
+    fn recipients_of(&self, post: &OutgoingMessage) -> Result<Vec<MailboxId>, HubError> {
+        let mut all = self.recipients(&post.to)?;
+        if post.kind == MessageKind::Request {
+            // Its caller cannot wait for a stopped subscriber.
+            all.retain(|id| self.owner(id).is_none_or(|agent| listens(agent)));
+        } else if !self.namespaces.is_empty() {
+            all.sort_by_cached_key(|id| !self.must_reach(id, post));
+        }
+        Ok(all)
+    }
+
     pub(super) fn accept(
         &mut self,
         who: &ResolvedCaller,
         post: &OutgoingMessage,
         work: &mut Work,
     ) -> Result<SendAck, HubError> {
-        who.may_send(&post.to)?;
-        let mut recipients = self.recipients(&post.to)?;
+        self.check_send(who, &post.to)?;
+        let mut recipients = self.recipients_of(post)?;
         work.spend(recipients.len().saturating_sub(1));
         let over_quota = self.remove_over_quota(&mut recipients, post, who.named_allowance())?;
         let receipts_to = who.mailboxes.first().filter(|_| post.receipts).cloned();
@@ -139,56 +155,66 @@ impl State {
             message.series = OrderingKey::sent_by_key(replica.agent, key, post);
         }
         self.admit_to_key(&message)?;
-        let (taken, refused) = match post.to {
-            Address::Reply(request) => self.accept_reply(who, request, message).map(|()| (1, 0))?,
-            _ => self.distribute(&Arc::new(message), &recipients)?,
+        if let Some((id, refusal)) = self.full_recipient(&message, &recipients) {
+            self.count_refused(id);
+            return Err(refusal);
+        }
+        // A message has at most `MAX_RECIPIENTS`.
+        let (taken, refused) = if let Address::Reply(request) = post.to {
+            self.accept_reply(who, request, message)?;
+            (1, 0)
+        } else {
+            let message = Arc::new(message);
+            let full = self.distribute(&message, &recipients)?;
+            over_quota.iter().for_each(|id| self.count_refused(id));
+            if post.kind != MessageKind::Request {
+                full.iter()
+                    .chain(&over_quota)
+                    .for_each(|id| self.record_missed(id, &message));
+            }
+            (recipients.len() - full.len(), full.len() + over_quota.len())
         };
         recipients
             .first()
             .into_iter()
             .for_each(|id| self.create_key(id, &post.to));
-        for id in &over_quota {
-            self.change_mailbox(id, |mailbox, _| mailbox.counts.refused += 1);
-            self.hub.counts.refused += 1;
-        }
         Ok(SendAck {
             id: post.id.clone(),
             number,
-            recipients: taken,
-            // A message has at most `MAX_RECIPIENTS`.
-            refused: refused + over_quota.len() as u32,
+            recipients: taken as u32,
+            refused: refused as u32,
             repeated: false,
         })
     }
 
-    /// Puts a message into each mailbox that has room. Gives how many have taken it, and how many have not.
+    fn count_refused(&mut self, id: &MailboxId) {
+        self.change_mailbox(id, |mailbox, _| mailbox.counts.refused += 1);
+        self.hub.counts.refused += 1;
+    }
+
+    /// Puts a message into each mailbox that has room, and returns the others. Fails if all are full.
     pub(super) fn distribute(
         &mut self,
         message: &Arc<Message>,
         recipients: &[MailboxId],
-    ) -> Result<(u32, u32), HubError> {
+    ) -> Result<Vec<MailboxId>, HubError> {
         let letter = MailboxEntry::new(message.clone(), self.now, message.post.delay_seconds);
-        let (mut taken, mut refused, fan_out) = (0, 0, self.fan_out(recipients));
+        let fan_out = self.fan_out(recipients);
+        let mut full = Vec::new();
         for id in recipients {
-            let has_room = self.has_room(id, message, fan_out);
-            *(if has_room { &mut taken } else { &mut refused }) += 1;
-            self.change_mailbox(id, |mailbox, fates| {
-                if has_room {
+            if self.has_room(id, message, fan_out) {
+                self.change_mailbox(id, |mailbox, events| {
                     mailbox.put(message.number, letter.clone());
-                }
-                fates.push((
-                    if has_room {
-                        EntryEvent::Accepted
-                    } else {
-                        EntryEvent::Refused
-                    },
-                    letter.clone(),
-                ));
-            });
+                    events.push((EntryEvent::Accepted, letter.clone()));
+                });
+            } else {
+                self.count_refused(id);
+                full.push(id.clone());
+            }
         }
         match recipients.first() {
-            Some(first) if taken == 0 => Err(self.full(first, message, fan_out)),
-            _ => Ok((taken, refused)),
+            Some(first) if full.len() == recipients.len() => Err(self.full(first, message, fan_out)),
+            _ => Ok(full),
         }
     }
 
@@ -249,7 +275,11 @@ impl State {
 
     fn announce(&mut self, post: OutgoingMessage, recipients: &[MailboxId]) {
         let message = Message::of_cluster(self.next_number(), self.now, post);
-        // There is nobody to refuse. Each full mailbox has counted it.
-        let _ = self.distribute(&Arc::new(message), recipients);
+        let message = Arc::new(message);
+        // There is no sender to reject.
+        let full = self.distribute(&message, recipients);
+        for id in full.unwrap_or_else(|_| recipients.to_vec()) {
+            self.record_missed(&id, &message);
+        }
     }
 }

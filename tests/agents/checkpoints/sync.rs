@@ -33,7 +33,7 @@ impl Scene {
         let (own, peer) = (Target::default(), Target::default());
         let app = json!({
             "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600},
-            "local_api": "loopback", "ports": [own.listen().await],
+            "local_api": "loopback", "ports": [own.listen().await], "allow": {"send": ["app-peer"], "call": ["app-peer"]},
         });
         stage.deploy("app", IDLE, app).await;
         stage

@@ -24,6 +24,7 @@ async fn two_agents(web: Value, db: Value) -> (Stage, LocalApi, LocalApi) {
             .ok(&format!("container label {container} --label box={container}"))
             .await;
         (fields["local_api"], fields["constraints"]) = (json!("loopback"), json!(format!("box={container}")));
+        fields["labels"] = json!({"quorate.deployment": "shop"});
         stage.deploy(name, IDLE, fields).await;
         stage.running(name).await;
         apis.push(LocalApi::of(&stage, name).await);

@@ -62,7 +62,7 @@ async fn every_accepted_message_arrives_in_order_or_is_a_dead_letter() {
         .deploy(
             "talk-out",
             &format!("{TALK} --send talk-in --every 50"),
-            json!({}),
+            json!({"allow": {"send": ["talk-in"]}}),
         )
         .await;
     let (mut kills, mut began) = (0_usize, Instant::now());

@@ -336,7 +336,7 @@ async fn a_socket_stands_for_a_port(stage: &Stage, caller: &Caller, target: &Tar
 
 async fn the_policy_holds(stage: &Stage, caller: &Caller) {
     let id = stage.running("vault").await.id.to_string();
-    for outside in ["vault", "nobody", &id] {
+    for outside in ["vault", "shop-stranger", "nobody", &id] {
         caller
             .get(&format!("/v1/agents/{outside}/"), &[])
             .await
@@ -359,12 +359,14 @@ async fn agents_call_each_other_by_name_within_their_policy() {
     const API: &str = "/v1/agents/shop-api";
     let stage = Stage::with(&["a"]).await;
     let target = Target::default();
+    let shop = json!({"quorate.deployment": "shop"});
     let agents = [
-        ("shop-front", json!({"local_api": "loopback"})),
+        ("shop-front", json!({"local_api": "loopback", "labels": shop})),
         (
             "shop-api",
-            json!({"local_api": "loopback", "ports": [target.listen().await]}),
+            json!({"local_api": "loopback", "ports": [target.listen().await], "labels": shop}),
         ),
+        ("shop-stranger", json!({"ports": [target.listen().await]})),
         ("vault", json!({"ports": [target.listen().await]})),
         (
             "a-1",

@@ -197,8 +197,8 @@ async fn a_full_mailbox_refuses(client: &Client) {
         .await
         .unwrap_err();
     assert_eq!(refused.code(), Some("mailbox_full"), "{refused}");
-    let to_both = client.hub_send(&text("topic:full", "3"), None).await.unwrap();
-    assert_eq!((to_both.recipients, to_both.refused), (1, 1));
+    let to_both = client.hub_send(&text("topic:full", "3"), None).await.unwrap_err();
+    assert_eq!(to_both.code(), Some("mailbox_full"), "{to_both}");
     assert_eq!(figures(client, &small).await.waiting, 1);
 }
 

@@ -86,7 +86,7 @@ def _add_agents(cluster: Cluster) -> None:
 def _add_messages(cluster: Cluster) -> None:
     labels = {"tier": "backend", "app": "shop"}
     cluster.deploy_script("shop-worker", SHOP, "worker", replicas=2, labels=labels, wait=False)
-    cluster.deploy_script("shop-orders", SHOP, "orders", labels=labels, wait=False)
+    cluster.deploy_script("shop-orders", SHOP, "orders", labels=labels, allow={"send": ["shop-worker"]}, wait=False)
     cluster.deploy("shop-mailer", labels=labels)
     cluster.cli("agent", "pause", "shop-mailer")
     for number in range(1, 6):

@@ -31,6 +31,31 @@ class Agents(HealthTest):
         self.assertIsNone(self.metric('service_ready_replicas{agent="shop"}'))
         self.assertNotIn(("replicas_missing", "shop"), self.problems())
 
+    def test_a_dead_letter_fails_health_until_it_is_purged_but_a_timed_out_request_does_not(self) -> None:
+        client = self.cluster.client
+        inbox = client.inbox("orders")
+        self.assertNotEqual(self.cluster.run("hub", "request", "inbox:orders", "late", "--wait", "1s").returncode, 0)
+        until("the request has expired", lambda: client.dead_letters("orders"))
+        self.assertEqual(self.failures("dead_letters"), "")
+        client.send("inbox:orders", "bad")
+        inbox.nack(*inbox.receive(), dead=True)
+        until("health names it", lambda: "`inbox:orders` has 1 dead letter:" in self.failures("dead_letters"))
+        self.assertEqual(self.health().returncode, 1)
+        self.assertEqual(self.metric('health_problems{check="dead_letters"}'), 1)
+        self.assertIn(("dead_letters", "inbox:orders"), self.problems())
+        *_, purge, _ = self.failures("dead_letters").split("`")
+        self.cluster.cli(*purge.split()[1:])
+        until("the check passes", lambda: not self.failures("dead_letters"))
+
+    def test_a_message_that_keeps_failing_fails_health_until_it_is_handled(self) -> None:
+        inbox = self.cluster.client.inbox("stuck")
+        self.cluster.client.send("inbox:stuck", "hard")
+        for _ in range(5):
+            inbox.nack(*inbox.receive(), delay_seconds=0)
+        until("health names it", lambda: "`inbox:stuck` keeps failing" in self.failures("retries"))
+        inbox.ack(*until("it is retried", lambda: inbox.receive(wait_seconds=5)))
+        until("the check passes", lambda: not self.failures("retries"))
+
     def test_crashing_and_never_ready_replicas_count_but_sleeping_ones_do_not(self) -> None:
         self.deploy("dozing", IDLE, sleep_after_seconds=1)
         until("it sleeps", lambda: self.agent("dozing")["state"] == "stopped")

@@ -171,6 +171,7 @@ impl Containers {
     /// Deploys an agent without waiting for it. `spec` is an object with any further fields of its spec.
     pub async fn submit(&self, name: &str, container: &str, mut spec: Value) -> Result<()> {
         spec["name"] = json!(name);
+        spec["labels"]["quorate.deployment"] = json!("bench");
         spec["command"] = json!("/bin/sh");
         spec["args"] = json!(["-c", SCRIPT, self.dir.join(name)]);
         spec["constraints"] = json!(format!("side={container}"));

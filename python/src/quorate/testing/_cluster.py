@@ -76,8 +76,8 @@ class FakeCluster(Client):
         policy = Policy(name, check_topics(subscribe), allow or {}, configs, secrets)
         own = Mailbox(name, topics=set(policy.subscribe), store=Store(name, keyed, keys))
         own.limit(mailbox or {})
-        own.retry = None if retry is None else Retry.of(retry)
-        own.timer_retry = own.retry or (Retry() if mailbox is None else None)
+        if retry is not None:
+            own.retry = Retry.of(retry)
         timeout = None if expose is None else timeout_of(expose, keyed)
         agent = FakeAgent(self._scheduler, program, policy, own)
         self._scheduler.agents[name], self._scheduler.hub.mailboxes[name] = agent, own

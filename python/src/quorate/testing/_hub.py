@@ -23,7 +23,7 @@ from .._errors import (
 from .._message import covers
 from .._output import GATEWAY
 from ._policy import ADDRESS, Policy, check, check_keys, invalid, split, unsupported
-from ._retry import Retry
+from ._retry import STANDARD, Retry
 from ._store import Owner, Record, Store
 
 Json = dict[str, Any]
@@ -76,7 +76,6 @@ class Mailbox:
     """The series that are held or delayed, and until when."""
     store: Store = field(default_factory=Store)
     retry: Retry | None = None
-    timer_retry: Retry | None = None
 
     def withdraw(self, number: int) -> None:
         """Removes a message, and frees its series if that was waiting for it."""
@@ -94,6 +93,7 @@ class Mailbox:
         if any(value < 1 for value in limits.values()):
             raise Invalid("invalid_request", "each field of `mailbox` must be at least 1")
         self.limits = {**MAILBOX_DEFAULTS, **limits}
+        self.retry = STANDARD if self.limits["max_attempts"] == MAILBOX_DEFAULTS["max_attempts"] else None
 
 
 class Hub:
@@ -148,7 +148,7 @@ class Hub:
         kind, target = split(to)
         listening = [one for one in self.mailboxes.values() if one.listens]
         if kind == "topic":
-            return [one for one in listening if any(covers(pattern, target) for pattern in one.topics)]
+            return [one for one in self.mailboxes.values() if any(covers(pattern, target) for pattern in one.topics)]
         if kind == "all":
             return [one for one in listening if not one.address.startswith("inbox:")]
         if kind == "container":
@@ -218,6 +218,9 @@ class Hub:
 
     def _distribute(self, message: Json, due: int, ttl: int) -> tuple[int, int]:
         recipients = self.recipients(message["to"])
+        is_request = message["kind"] == "request"
+        if is_request:
+            recipients = [one for one in recipients if one.listens]
         kind, target = split(message["to"])
         key = target.partition("@")[2]
         if key:
@@ -227,8 +230,9 @@ class Hub:
         elif kind == "agent" and "/" not in target and "key" in message and recipients[0].store.keyed:
             raise invalid(f"agent `{target}` is keyed: address the message to `{target}@KEY` instead of setting `key`")
         with_room = [one for one in recipients if self.has_room(one)]
-        if recipients and not with_room:
-            raise MailboxFull("mailbox_full", f"the mailbox of `{recipients[0].address}` has reached `max_messages`")
+        full = [one for one in recipients if not self.has_room(one)]
+        if full and not (is_request and with_room):
+            raise MailboxFull("mailbox_full", f"the mailbox of `{full[0].address}` has reached `max_messages`")
         for mailbox in with_room:
             mailbox.entries[message["number"]] = Entry(message, due, ttl)
             if key:
@@ -314,21 +318,31 @@ class Hub:
     def release(self, mailbox: Mailbox, failure: str | None) -> None:
         """Returns all held messages to the mailbox. A `failure` costs the first one of each series an attempt."""
         for series in dict.fromkeys(entry.message["series"] for entry in mailbox.entries.values() if entry.is_held):
-            self._give_back(mailbox, series, failure)
+            self._give_back(mailbox, series, failure, has_crashed=True)
 
-    def _give_back(self, mailbox: Mailbox, series: str, failure: str | None = None) -> None:
+    def _give_back(self, mailbox: Mailbox, series: str, failure: str | None = None, has_crashed: bool = False) -> None:
         held = [entry for entry in mailbox.entries.values() if entry.is_held and entry.message["series"] == series]
         for entry in held:
             entry.is_held = False
         mailbox.blocked.pop(series, None)
         if held and failure:
-            self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure)
+            self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure, has_crashed=has_crashed)
 
-    def _fail(self, mailbox: Mailbox, entry: Entry, failure: str, is_rejected: bool = False, delay_seconds: int = 0) -> None:
+    def _fail(
+        self,
+        mailbox: Mailbox,
+        entry: Entry,
+        failure: str,
+        is_rejected: bool = False,
+        delay_seconds: int = 0,
+        has_crashed: bool = False,
+    ) -> None:
         entry.attempts, entry.failure = entry.attempts + 1, failure
         is_firing = "timer" in entry.message
-        retry = mailbox.timer_retry if is_firing else mailbox.retry
-        is_in_window = retry and self.now < entry.due + 1000 * retry.window_seconds(is_firing)
+        # The reader of an inbox chooses the delays of the first attempts.
+        is_early = mailbox.address.startswith("inbox:") and entry.attempts < mailbox.limits["max_attempts"]
+        retry = None if is_early else mailbox.retry
+        is_in_window = retry and retry.has_time(entry.message, (self.now - entry.due) / 1000, entry.attempts, has_crashed)
         delay = 1000 * (delay_seconds or (retry.delay_seconds(entry.attempts) if retry else 0))
         if is_rejected or (entry.attempts >= mailbox.limits["max_attempts"] and not is_in_window):
             self._bury(mailbox, entry, "rejected" if is_rejected else "attempts")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
+from typing import Any
 
 from ._policy import check_keys, invalid
 
@@ -16,6 +17,8 @@ class Retry:
     max_delay_seconds: int = 300
     timer_seconds: int = 86400
     message_seconds: int = 0
+    ordered_seconds: int | None = None
+    request_seconds: int | None = None
 
     @classmethod
     def of(cls, spec: Mapping[str, int]) -> Retry:
@@ -25,12 +28,28 @@ class Retry:
         retry = cls(**spec)
         if not 1 <= retry.first_delay_seconds <= retry.max_delay_seconds <= DAY:
             raise invalid(f"`retry.first_delay_seconds` must be between 1 and `retry.max_delay_seconds`, which is at most {DAY}")
-        if max(retry.timer_seconds, retry.message_seconds) > 7 * DAY:
-            raise invalid(f"`retry.timer_seconds` and `retry.message_seconds` must be at most {7 * DAY}")
+        if max(retry.timer_seconds, retry.message_seconds, retry.ordered_seconds or 0, retry.request_seconds or 0) > 7 * DAY:
+            raise invalid(f"the times in `retry` must be at most {7 * DAY}")
         return retry
 
     def delay_seconds(self, attempts: int) -> int:
         return min(self.first_delay_seconds << min(attempts - 1, 32), self.max_delay_seconds)
 
-    def window_seconds(self, is_firing: bool) -> int:
-        return self.timer_seconds if is_firing else self.message_seconds
+    def has_time(self, message: Mapping[str, Any], age: float, attempts: int, has_crashed: bool) -> bool:
+        """Whether a message that became due `age` seconds ago is still retried."""
+        if "timer" in message:
+            return age < self.timer_seconds
+        if (self.ordered_seconds, self.request_seconds) != (None, None):
+            # A message that has waited still gets all of its attempts.
+            age = min(age, sum(map(self.delay_seconds, range(1, attempts))))
+        if message["kind"] == "request" and self.request_seconds is not None:
+            return age < self.request_seconds
+        window = self.ordered_seconds if "key" in message and self.ordered_seconds is not None else self.message_seconds
+        return age < (min(window, self.message_seconds) if has_crashed else window)
+
+    def fields(self) -> dict[str, int]:
+        return {name: value for name, value in asdict(self).items() if value is not None}
+
+
+STANDARD = Retry(message_seconds=900, ordered_seconds=DAY, request_seconds=0)
+"""The schedule of an agent or an inbox that sets neither `retry` nor `mailbox.max_attempts`."""

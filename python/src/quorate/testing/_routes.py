@@ -7,7 +7,6 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import asdict
 from datetime import datetime
 from http.client import HTTPMessage
 from typing import TYPE_CHECKING, Any, cast
@@ -158,7 +157,7 @@ class FakeRunner(_Fake):
                 return {}
             case ["self"]:
                 identity = {"agent": self.policy.name, "replica": 1, "replicas": 1, "epoch": self.epoch, "generation": 1}
-                identity |= {"retry": self.mailbox.retry and asdict(self.mailbox.retry), "max_connections": 512}
+                identity |= {"retry": self.mailbox.retry and self.mailbox.retry.fields(), "max_connections": 512}
                 return {**identity, "container": "testing", "ack_seconds": self.mailbox.limits["ack_seconds"]}
             case ["checkpoint"] if call.method == "PUT":
                 return self._save(call.body or b"")

@@ -33,6 +33,21 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
         let agent = state.agent(*id)?;
         Some(format!("agent `{}` {}", agent.spec.name, problem.describe(agent)))
     });
+    let losses = state.losses().map(|(address, count)| {
+        let letters = if *count == 1 { "letter" } else { "letters" };
+        let name = address.name().map(ToString::to_string).unwrap_or_default();
+        format!(
+            "`{address}` has {count} dead {letters}: see `quorate hub dead-letters ls {name}`, then retry with `quorate hub \
+             dead-letters resend --all --name {name}`, or discard with `quorate hub dead-letters purge --all --name {name}`"
+        )
+    });
+    let retries = problems.retries.iter().filter_map(|id| {
+        Some(format!(
+            "a message for `{}` keeps failing, and those that must follow it wait: read the receiver's log, and fix the cause \
+             before the message becomes a dead letter",
+            state.address_of(id)?
+        ))
+    });
     let pools = problems.pools.iter().filter_map(|id| {
         let pool = state.pool(*id)?;
         Some(format!(
@@ -54,6 +69,8 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
     [
         listed("services", problems.services.len(), services, all_ready),
         listed("schedules", problems.schedules.len(), schedules, on_time),
+        listed("dead_letters", state.losses().len(), losses, None),
+        listed("retries", problems.retries.len(), retries, None),
         listed("pools", problems.pools.len(), pools, None),
         listed("disks", problems.disks.len(), disks, None),
     ]

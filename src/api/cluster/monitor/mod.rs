@@ -1,10 +1,10 @@
-//! Finds the services that lack replicas, the schedules that fail or miss runs, the failing pools and the full disks.
+//! Finds the services that lack replicas, the schedules that fail or miss runs, the failing messages and pools, and the full disks.
 //!
 //! Health, the summary and the metrics all read one [`Report`], so they agree. Most problems count only after a grace period, which
 //! each manager measures on its own monotonic clock. Nothing is stored, so this works at every cluster version.
 //!
-//! A refresh visits the agents that have changed, those that have a problem or a schedule, and the containers and pools. A healthy
-//! service costs no time and no memory.
+//! A refresh visits the agents that have changed, those that have a problem or a schedule, the mailboxes with messages, and the
+//! containers and pools. A healthy service costs no time and no memory.
 
 mod checks;
 mod gauges;
@@ -31,7 +31,7 @@ use crate::{
     Deps, PeerQueries,
     api_types::Check,
     consensus::Consensus,
-    model::{AgentId, ContainerId, EngineState, PoolId, Timestamp},
+    model::{AgentId, ContainerId, EngineState, PoolId, Timestamp, hub::MailboxId},
     state::State,
     task::{run_blocking, spawn_boxed},
 };
@@ -50,6 +50,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 pub(super) struct Problems {
     pub services: BTreeMap<AgentId, Outage>,
     pub schedules: BTreeMap<AgentId, ScheduleProblem>,
+    retries: Vec<MailboxId>,
     pools: Vec<PoolId>,
     disks: Vec<ContainerId>,
 }
@@ -106,6 +107,7 @@ impl Tracker {
         Problems {
             services: self.services.outages(now, grace),
             schedules: self.schedules.problems(now, wall, grace),
+            retries: state.retrying_mailboxes().cloned().collect(),
             pools: pools.map(|(id, _)| *id).collect(),
             disks: disks.map(|one| one.id).collect(),
         }
@@ -164,6 +166,8 @@ impl Monitor {
         let counts = [
             ("services", problems.services.len()),
             ("schedules", problems.schedules.len()),
+            ("dead_letters", state.losses().len()),
+            ("retries", problems.retries.len()),
             ("pools", problems.pools.len()),
             ("disks", problems.disks.len()),
             ("engines", engines.count()),

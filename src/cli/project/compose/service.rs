@@ -34,8 +34,7 @@ use crate::{
     terminal::{error::CliError, units::size},
 };
 
-/// The label that holds the name of an agent's project.
-pub(crate) const PROJECT_LABEL: &str = "compose.project";
+pub(crate) use crate::model::hub::PROJECT_LABEL;
 
 /// The context that all services of a project share.
 pub(super) struct Project<'a> {

@@ -21,8 +21,7 @@ use crate::{
     terminal::error::CliError,
 };
 
-/// The label that agents share if they are deployed together. Its value is the name of the first one.
-pub(crate) const DEPLOYMENT_LABEL: &str = "quorate.deployment";
+pub(crate) use crate::model::hub::DEPLOYMENT_LABEL;
 
 /// The label with the id of the project's own bundle, if the agent's bundle also has what the release command wrote.
 pub(crate) const RELEASE_INPUT_LABEL: &str = "quorate.release-input";

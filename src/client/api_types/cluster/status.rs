@@ -251,6 +251,8 @@ impl CheckSet {
     pub const CHECKS: &'static [(&'static str, Self)] = &[
         ("services", Self::All),
         ("schedules", Self::All),
+        ("dead_letters", Self::All),
+        ("retries", Self::All),
         ("pools", Self::All),
         ("disks", Self::All),
         ("saves", Self::Basic),

@@ -374,7 +374,7 @@ fn is_finishing(state: &State, call: &ProxyCall, destination: &Destination) -> b
         .placement(call.stamp.placement)
         .filter(|one| one.role == PlacementRole::Outgoing);
     let agent = outgoing.and_then(|one| state.agent(one.replica.agent));
-    agent.is_some_and(|agent| state.granted_spec(agent).may_call(&destination.peer.name))
+    agent.is_some_and(|agent| state.may_call(&state.granted_spec(agent), &destination.peer.name))
 }
 
 async fn open(
@@ -424,7 +424,7 @@ fn caller(state: &State, author: &RunnerProposer, call: &ProxyCall) -> Result<St
     let name = state
         .find_agent(&call.agent)
         .map_or(&call.agent, |agent| &agent.spec.name);
-    if !known.spec.as_ref().is_some_and(|spec| spec.may_call(name)) {
+    if !known.spec.as_ref().is_some_and(|spec| state.may_call(spec, name)) {
         let remedy = known.lost_reach(&call.agent);
         let remedy = remedy
             .as_deref()

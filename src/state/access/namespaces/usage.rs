@@ -9,7 +9,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use super::{Upload, owned};
 use crate::{
-    Mailbox, State,
+    KeyUsage, Mailbox, State,
     bundles::pinned_by,
     cluster::quota::{config_size, secret_size},
     model::{
@@ -23,7 +23,7 @@ use crate::{
 /// The usage and the indexed objects of one namespace.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Holdings {
-    /// With the finished jobs, and without configs and secrets. [`State::usage_in`] returns what counts towards the quotas.
+    /// With the finished jobs, and without configs, secrets and timers in `blob_bytes`. [`State::usage_in`] returns what counts towards the quotas.
     pub(super) usage: NamespaceUsage,
     /// The part of `usage` that belongs to finished jobs.
     finished: NamespaceUsage,
@@ -127,6 +127,13 @@ impl Holdings {
         }
     }
 
+    fn count_keys(&mut self, keys: KeyUsage, step: Step) {
+        self.key_memory = step(self.key_memory, keys.memory);
+        self.usage.blob_bytes = step(self.usage.blob_bytes, keys.bytes);
+        self.usage.timers = step(self.usage.timers, keys.timers);
+        self.usage.timer_bytes = step(self.usage.timer_bytes, keys.timer_bytes);
+    }
+
     fn count_secret(&mut self, secret: &Secret, step: Step) {
         self.secrets = step(self.secrets, 1);
         self.secret_bytes = step(self.secret_bytes, secret_size(secret));
@@ -167,6 +174,9 @@ impl State {
         if self.is_v4() {
             count_usage(&mut usage, held.finished, u64::wrapping_sub);
             usage.blob_bytes += held.config_bytes + held.secret_bytes;
+        }
+        if self.is_v5() {
+            usage.blob_bytes += usage.timer_bytes;
         }
         usage
     }
@@ -223,18 +233,19 @@ impl State {
         }
     }
 
-    /// Counts a change in the memory of an agent's keys and timers.
-    pub(crate) fn count_key_memory(&mut self, agent: AgentId, before: u64, after: u64) {
+    /// Counts a change of an agent's keys, states and timers.
+    pub(crate) fn count_keys(&mut self, agent: AgentId, before: KeyUsage, after: KeyUsage) {
         if before != after
             && !self.namespaces.is_empty()
             && let Some(agent) = self.agents.get(&agent)
             && let Some(held) = entry(&mut self.index.namespaces, &agent.spec.name)
         {
-            held.key_memory = held.key_memory + after - before;
+            held.count_keys(after, u64::wrapping_add);
+            held.count_keys(before, u64::wrapping_sub);
         }
     }
 
-    /// Counts a change in the size of an agent's checkpoints or states. It does nothing once the agent is deleted.
+    /// Counts a change in the size of an agent's checkpoints. It does nothing once the agent is deleted.
     pub(crate) fn count_data(&mut self, agent: AgentId, before: u64, after: u64) {
         if before != after
             && !self.namespaces.is_empty()
@@ -356,8 +367,8 @@ impl State {
                 .key_store(agent.id)
                 .map(|store| store.usage())
                 .unwrap_or_default();
-            held.usage.blob_bytes += keys.bytes + self.checkpoint_bytes(agent.id);
-            held.key_memory += keys.memory;
+            held.count_keys(keys, u64::wrapping_add);
+            held.usage.blob_bytes += self.checkpoint_bytes(agent.id);
             for (_, mailbox) in self.mailboxes_of(agent.id) {
                 held.usage.mailbox_bytes += mailbox.usage().bytes;
             }

@@ -74,7 +74,10 @@ impl State {
         }
         let (agent, owner) = self.resolve_owner(&who, commit.key.as_ref())?;
         self.check_preconditions(&who, (&agent, &owner), commit)?;
-        commit.send.iter().try_for_each(|post| who.may_send(&post.to))
+        commit
+            .send
+            .iter()
+            .try_for_each(|post| self.check_send(&who, &post.to))
     }
 
     pub(in crate::hub) fn commit(

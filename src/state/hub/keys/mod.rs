@@ -82,9 +82,8 @@ impl State {
             index.wakes.extend(store.wake().map(|wake| (wake, agent)));
         }
         let (added, emptied) = store.take_pack_changes();
-        let KeyUsage { bytes, memory, .. } = store.usage();
-        self.count_data(agent, used.bytes, bytes);
-        self.count_key_memory(agent, used.memory, memory);
+        let usage = store.usage();
+        self.count_keys(agent, used, usage);
         added.iter().for_each(|pack| self.index.note_blob(*pack));
         emptied.iter().for_each(|pack| self.index.forget_blob(*pack));
         if !(added.is_empty() && emptied.is_empty()) {
@@ -112,8 +111,7 @@ impl State {
         let Some(store) = self.key_stores.remove(&agent) else {
             return;
         };
-        self.count_data(agent, store.usage().bytes, 0);
-        self.count_key_memory(agent, store.usage().memory, 0);
+        self.count_keys(agent, store.usage(), KeyUsage::default());
         let index = &mut self.index.hub.keys;
         index.usage = index.usage - store.usage();
         store.wake().and_then(|wake| index.wakes.remove(&(wake, agent)));
@@ -177,7 +175,8 @@ impl State {
             }
         }
         let (name, memory) = (&agent.spec.name, new.memory.saturating_sub(old.memory));
-        self.check_blob_quota(name, old.bytes, new.bytes)
+        let counted = |usage: KeyUsage| usage.bytes + if self.is_v5() { usage.timer_bytes } else { 0 };
+        self.check_blob_quota(name, counted(old), counted(new))
             .and_then(|()| self.check_share(name, Shared::KeyMemory, memory))
             .map_err(|why| HubErrorKind::Quota.because(why.to_string()))?;
         if new.memory > old.memory && all.memory > MAX_KEY_MEMORY {

@@ -31,6 +31,8 @@ pub struct KeyUsage {
     pub keys: u64,
     /// The number of timers.
     pub timers: u64,
+    /// The part of `memory` that the timers use.
+    pub timer_bytes: u64,
     /// The size of all states, wherever they are stored.
     pub bytes: u64,
     /// The size of the states that are in memory and large enough to be packed.
@@ -44,6 +46,7 @@ impl KeyUsage {
         Self {
             keys: op(self.keys, other.keys),
             timers: op(self.timers, other.timers),
+            timer_bytes: op(self.timer_bytes, other.timer_bytes),
             bytes: op(self.bytes, other.bytes),
             unpacked: op(self.unpacked, other.unpacked),
             memory: op(self.memory, other.memory),
@@ -58,6 +61,7 @@ impl KeyUsage {
         Self {
             keys: owner.key().is_some().into(),
             timers: 0,
+            timer_bytes: 0,
             bytes: state.bytes(),
             unpacked: if inline > SMALL_STATE_BYTES { inline } else { 0 },
             memory: RECORD_BYTES + key_bytes(owner) + inline,
@@ -67,9 +71,11 @@ impl KeyUsage {
     pub(super) fn of_timer(owner: &StateOwner, name: &str, timer: &Timer) -> Self {
         let texts = name.len() + timer.payload.as_deref().map_or(0, str::len);
         let rule = timer.repeat.as_ref().map_or(0, |_| TIMER_BYTES / 2);
+        let memory = TIMER_BYTES + key_bytes(owner) + texts as u64 + rule;
         Self {
             timers: 1,
-            memory: TIMER_BYTES + key_bytes(owner) + texts as u64 + rule,
+            timer_bytes: memory,
+            memory,
             ..Self::default()
         }
     }

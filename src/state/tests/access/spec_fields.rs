@@ -31,7 +31,8 @@ const HARMLESS: &[(&str, &str)] = &[
     (
         "update.max_parallel update.min_healthy update.settle_seconds update.deadline_seconds update.on_failure handover \
          rebalance preemptible schedule.cron schedule.timezone schedule.missed schedule.overlap autoscale.min autoscale.target \
-         at_most_once depends_on.until retry.first_delay_seconds retry.max_delay_seconds retry.timer_seconds retry.message_seconds",
+         at_most_once depends_on.until retry.first_delay_seconds retry.max_delay_seconds retry.timer_seconds retry.message_seconds \
+         retry.ordered_seconds retry.request_seconds",
         "it decides when the agent's own replicas run and its own messages are retried",
     ),
     (
@@ -39,8 +40,8 @@ const HARMLESS: &[(&str, &str)] = &[
         "the managers only store it",
     ),
     (
-        "labels",
-        "selectors use them to find agents, and they grant nothing",
+        "labels trust_prefix",
+        "they grant nothing beyond the agent's name prefix",
     ),
     (
         "constraints strategy spread affinity.by anti_affinity.by",

@@ -102,7 +102,7 @@ fn a_dead_letter_takes_room_until_it_is_sent_again_and_then_goes_first() {
 }
 
 #[test]
-fn a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
+fn before_version_5_a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
     let mut bench = StateFixture::with_hub(&[2], json!({}));
     bench.mail_with("short", "a2", |post| post.ttl_seconds = Some(1));
     bench.mail("a2", ["long"]);
@@ -120,6 +120,28 @@ fn a_dead_letter_goes_when_it_is_purged_or_two_weeks_old() {
     bench.tick_after(1);
     let totals = bench.state.hub_totals();
     assert_eq!((totals.counts.purged, totals.bytes), (2, 0));
+}
+
+#[test]
+fn only_the_dead_letter_of_a_request_expires_and_only_the_others_are_losses() {
+    let mut bench = StateFixture::with_hub(&[2], json!({})).at_version(5);
+    bench.mail_with("message", "a2", |post| post.ttl_seconds = Some(1));
+    bench.mail_with("request", "a2", |post| {
+        post.kind = MessageKind::Request;
+        post.ttl_seconds = Some(2);
+    });
+    bench.tick_after(DAY);
+    bench.through_snapshot();
+    assert_eq!(bench.dead(), [("message", Expired), ("request", Expired)]);
+    assert_eq!(
+        Vec::from_iter(bench.state.losses()),
+        [(&"a2".parse().unwrap(), &1)]
+    );
+    bench.tick_after(365 * DAY);
+    assert_eq!(bench.dead(), [("message", Expired)]);
+    assert_eq!(bench.state.hub_due(), None);
+    bench.all_dead(HubCommand::Purge).unwrap();
+    assert_eq!(bench.state.losses().len(), 0);
 }
 
 #[test]

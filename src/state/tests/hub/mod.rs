@@ -1,5 +1,6 @@
 //! Tests of the hub. This file covers delivery: ordering, attempts, and receivers that move or crash.
 
+mod broadcasts;
 mod discard;
 mod draining;
 mod endings;
@@ -7,10 +8,12 @@ pub(super) mod fixture;
 mod keys;
 mod outages;
 mod property;
+mod retries;
 mod room;
 mod rules;
 mod sleep;
 mod streams;
+mod trust;
 
 use serde_json::json;
 

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use super::fixture::*;
 use crate::{
     command::{HubCommand, HubOp},
-    model::hub::{DeadReason, Disposition, HubCaller, HubErrorKind, Message, NatsReading, first_number_of},
+    model::hub::{
+        DeadReason, Disposition, HubCaller, HubErrorKind, Message, NatsReading, RetryPolicy, first_number_of,
+    },
     tests::*,
 };
 
@@ -169,4 +171,23 @@ fn dead_letters_from_a_stream_are_bounded_by_their_mailbox() {
     bench.all_dead(HubCommand::Purge).unwrap();
     assert_eq!(bench.streamed(&receiver, reading(&[1, 3], 9, None)), "4");
     assert_eq!(bench.dead(), [("3", DeadReason::Expired)]);
+}
+
+#[test]
+fn the_standard_schedule_retries_a_message_of_a_stream_for_15_minutes() {
+    let mut bench = StateFixture::with_stream(&[2], json!({})).at_version(5);
+    bench.change_spec(2, |spec| spec.retry = Some(RetryPolicy::STANDARD.into()));
+    let receiver = bench.process(2, 1);
+    let mut attempts = Vec::new();
+    for second in 0..1200 {
+        if !bench.streamed(&receiver, reading(&[], 1, None)).is_empty() {
+            attempts.push(second);
+            bench.settle_as(&receiver, &[number(1)], nack(0, false));
+        }
+        bench.tick_after(1);
+    }
+    assert_eq!(attempts[..7], [0, 1, 3, 7, 15, 31, 63]);
+    assert!(attempts.len() == 12 && attempts[11] >= 900, "{attempts:?}");
+    bench.streamed(&receiver, reading(&[1], 0, None));
+    assert_eq!(bench.dead(), [("1", DeadReason::Attempts)]);
 }

@@ -81,7 +81,7 @@ function details(page, letter) {
     ["Given up", dateTime(diedAt)],
   ];
   return [
-    messageView(message, { facts, payload: isLost ? notice("warn", "No manager has the payload any more.") : undefined }),
+    messageView(message, { facts, payload: isLost ? notice("warn", "No manager has the payload.") : undefined }),
     h("div.row", actionButton(change(page, "resend", number)), actionButton(change(page, "purge", number))),
   ];
 }
@@ -135,7 +135,7 @@ export function deadLettersTab(page) {
   const none = empty({
     icon: "ok",
     title: "No dead letters",
-    text: "A message that expires, is rejected or uses up its attempts is kept here for 14 days, so that you can resend it.",
+    text: "A message that expires, is rejected or uses up its attempts is kept here, so that you can resend it.",
   });
   return (stats) => {
     const [name, namespace] = [page.query.get("name"), page.query.get("namespace")];

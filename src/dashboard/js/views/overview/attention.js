@@ -36,6 +36,7 @@ const FOLDED_ROWS = 6;
 const COVERED_CHECKS = new Set([
   "services",
   "schedules",
+  "dead_letters",
   "pools",
   "disks",
   "quorum",

@@ -56,7 +56,7 @@ impl State {
     /// acknowledged, even if the namespace is over its quota.
     ///
     /// # Errors
-    /// `MailboxFull`, if no recipient is left.
+    /// `MailboxFull`, if no recipient is left, or if the message [must reach](Self::must_reach) one that has no room.
     pub(crate) fn remove_over_quota(
         &self,
         recipients: &mut Vec<MailboxId>,
@@ -72,6 +72,7 @@ impl State {
             None::<(&Namespace, u64)>,
         );
         let count = recipients.len() as u64;
+        let mut blocking = None;
         recipients.retain(|id| {
             let Some(namespace) = self.namespace_of_mailbox(id) else {
                 return true;
@@ -90,10 +91,13 @@ impl State {
             } else {
                 removed.push(id.clone());
                 exceeded = exceeded.or(Some((&**namespace, limit)));
+                if self.must_reach(id, post) {
+                    blocking = Some((&**namespace, limit));
+                }
             }
             fits
         });
-        let Some((namespace, limit)) = exceeded.filter(|_| recipients.is_empty()) else {
+        let Some((namespace, limit)) = blocking.or(exceeded.filter(|_| recipients.is_empty())) else {
             return Ok(removed);
         };
         let (name, limit) = (&namespace.name, byte_size(limit));

@@ -76,6 +76,7 @@ impl State {
         let remedy = match field {
             _ if !self.is_v4() => "free some first",
             "agents" => "delete an agent first",
+            "blob_bytes" if self.is_v5() => "delete files, checkpoints, keys, timers, configs or agents",
             "blob_bytes" => "delete files, checkpoints, keys, configs or agents",
             _ => "ask for less, scale down or delete other agents",
         };

@@ -139,6 +139,7 @@ impl SpecCheck<'_> {
             preemptible: _,
             at_most_once: _,
             sync: _,
+            trust_prefix: _,
             update: _,
             handover: _,
             rebalance: _,

@@ -99,6 +99,7 @@ fn a_new_namespace_counts_the_objects_that_it_captures() {
         memory_bytes: 0,
         blob_bytes: 1 + 4_096 + 3,
         mailbox_bytes,
+        ..NamespaceUsage::default()
     };
     assert_eq!(bench.state.namespace_usage("blog"), expected);
     // Only the dead letter is left.

@@ -204,3 +204,28 @@ fn timers_and_schedules_are_not_late_on_a_quiet_cluster() {
         );
     }
 }
+
+#[test]
+fn timers_count_towards_the_blob_quota_of_their_namespace() {
+    for (version, expected) in [(4, 5), (5, 2)] {
+        let (bench, one, _) = keyed(json!({}));
+        let mut bench = bench.at_version(version);
+        bench
+            .put_namespace("a2", json!({"quota": {"blob_bytes": 3000}}))
+            .unwrap();
+        let set = |bench: &mut StateFixture, name: u32| {
+            let timer = json!({"name": name.to_string(), "after_seconds": 60, "json": "x".repeat(1000)});
+            bench.commit_as(&one, json!({"key": "k", "timers": {"set": [timer]}}))
+        };
+        assert_eq!(
+            (0..5).filter(|name| set(&mut bench, *name).is_ok()).count(),
+            expected
+        );
+        assert!(set(&mut bench, 0).is_ok(), "a replacement needs no more room");
+        let usage = bench.state.namespace_usage("a2");
+        assert_eq!(usage.timers, expected as u64);
+        assert_eq!(usage.blob_bytes, if version == 5 { usage.timer_bytes } else { 0 });
+        bench.fire_after(60);
+        assert_eq!(bench.state.namespace_usage("a2").timer_bytes, 0);
+    }
+}
