@@ -205,7 +205,11 @@ async fn sync_outlasts_updates_and_rollbacks_and_is_refused_where_it_cannot_hold
             "{output:?}"
         );
     };
-    refused("agent deploy --name app --sync -- sleep 1000", "keeps no files").await;
+    refused(
+        "agent deploy --name app --sync --keep-files=false -- sleep 1000",
+        "keeps no files",
+    )
+    .await;
     stage
         .ok("agent deploy --name app --state-dir -- sleep 1000")
         .await;
@@ -232,7 +236,7 @@ async fn sync_outlasts_updates_and_rollbacks_and_is_refused_where_it_cannot_hold
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_update_does_not_leave_sync_on_a_spec_without_saves() {
     let stage = Stage::with_processes(&["a"]).await;
-    stage.deploy("app", IDLE, json!({})).await;
+    stage.deploy("app", IDLE, json!({"files": {"keep": false}})).await;
     stage.running("app").await;
     let broken = json!({"sync": true, "checkpoint": {"directory": true}, "update": {"on_failure": "revert"}});
     stage.deploy("app", "exit 1", broken).await;

@@ -155,7 +155,7 @@ impl Schedule {
         if order.spec.has_saves() && !is_leaving {
             // A rollout must not count the replica as running during a long save.
             self.assignment
-                .report_step(order, AgentState::Stopping, "saving its state directory".into());
+                .report_step(order, AgentState::Stopping, "saving its files".into());
             let _ = self.save_last(order).await;
         }
     }
