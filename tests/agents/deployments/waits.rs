@@ -105,7 +105,7 @@ async fn a_change_is_waited_for_without_being_asked() {
     };
     // A job has to start, but need not finish. It is not started again by an update.
     let job = async {
-        let deploy = format!("agent deploy --name long --set kind=job --set update.settle=0 -- {IDLE}");
+        let deploy = format!("agent deploy --name long --set kind=job --set update.settle=0s -- {IDLE}");
         typed(&deploy, 0, "done after").await;
         let running = stage.client.agent("long").await.unwrap();
         assert_eq!(running.counts.running, 1);
