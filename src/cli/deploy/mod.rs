@@ -13,6 +13,7 @@ mod details;
 mod dockerfile;
 #[cfg(test)]
 mod dockerfile_tests;
+mod existing;
 mod files;
 #[cfg(test)]
 mod inference_tests;
@@ -39,7 +40,7 @@ use super::{
     CliError, Context,
     agents::{
         apply::quota::reordered,
-        find, rows,
+        rows,
         spec::SpecArgs,
         submit::{
             Approved,
@@ -175,13 +176,7 @@ impl Deployment<'_> {
     async fn build(&self, location: &Location) -> Result<Built, CliError> {
         let (began, mut project) = (Instant::now(), Project::read(location.clone())?);
         project.build().await?;
-        for name in specs::names(&project, self.args.options()) {
-            // An invalid name is reported with its place in the file.
-            if name.parse::<Name>().is_ok() {
-                let agent = self.lookup(find(&self.context.client, &name)).await?;
-                project.existing.extend(agent.flatten().map(|agent| agent.spec));
-            }
-        }
+        Box::pin(self.read_existing(&mut project)).await?;
         node_packages::provide(self.args.options(), &mut project).await?;
         Ok(Built { project, began })
     }

@@ -47,6 +47,7 @@ impl Deployment<'_> {
                 starts_anew |= !spec.runs_as(&agent.spec);
                 Changes::between(&agent.spec, &spec).report(&spec.name);
             } else {
+                self.check_new_name(draft).await?;
                 starts_anew = true;
             }
             agents.push(submission.review(client, &permission, &[]).await?);

@@ -20,7 +20,7 @@ use crate::{
         spec::{
             Fields,
             overrides::Inputs,
-            unset::{COMMAND_OPTION, DOCKERFILE_OPTION, PORT_OPTION},
+            unset::{COMMAND_OPTION, DOCKERFILE_OPTION, NAME_OPTION, PORT_OPTION},
         },
     },
     terminal::error::CliError,
@@ -111,6 +111,17 @@ pub(crate) fn drafts(
         if project.settings.agents.is_some() {
             inherit(&mut fields, project.spec.clone(), overrides.options.flags, source)?;
         }
+        let inferred_name = || {
+            sources
+                .name()
+                .ok()
+                .map(|name| overrides.options.prefix.name(&name))
+        };
+        if overrides.options.name.is_some() && fields.name().is_none() {
+            fields
+                .options
+                .extend(inferred_name().map(|name| (NAME_OPTION.to_owned(), name)));
+        }
         let name = overrides
             .options
             .name
@@ -120,12 +131,6 @@ pub(crate) fn drafts(
             .patches
             .extend(overrides.options.port.map(|port| json!({"ports": [port]})));
         fields.options.extend(remembered(overrides.options));
-        let inferred_name = || {
-            sources
-                .name()
-                .ok()
-                .map(|name| overrides.options.prefix.name(&name))
-        };
         let name = fields.name().map(str::to_owned).or_else(inferred_name);
         let mut existing = project.existing.iter().map(|spec| &**spec);
         let current = existing.find(|spec| Some(spec.name.as_str()) == name.as_deref());

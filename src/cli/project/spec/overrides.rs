@@ -18,6 +18,7 @@ use super::{
 use crate::{
     model::{AgentSpec, HostInfo, LastDeploy, text::escaped},
     project::credentials::env::SecretEnv,
+    project::drafts::SOURCE_LABEL,
     terminal::error::CliError,
 };
 
@@ -326,6 +327,17 @@ impl Inputs {
                 "to keep them, repeat their flags once or put them in the file; to remove them, pass --reset, or --unset KEY for each",
             ));
         };
+        let [old, new] = [current, next].map(|spec| spec.labels.get(SOURCE_LABEL));
+        let stays_public = self.split(Some(current)).0.get("expose.auth") == Some(&json!("none"));
+        if let Some(source) = old.filter(|_| stays_public && new.is_some() && old != new) {
+            return Err(CliError::usage(
+                format!(
+                    "agent {name} was made public for another project, {}",
+                    escaped(source)
+                ),
+                "pass --public to publish this one too, or `--unset expose.auth`",
+            ));
+        }
         // These two make the command read local files and variables, so the cluster cannot turn them on.
         for option in [FILE_OPTION, INTERPOLATE_OPTION] {
             let is_omitted = !self.options.contains_key(option) && !self.unset.covers(option, &Value::Null);

@@ -17,6 +17,9 @@ pub(crate) const DOCKERFILE_OPTION: &str = "dockerfile";
 pub(super) const FILE_OPTION: &str = "file";
 pub(super) const INTERPOLATE_OPTION: &str = "interpolate";
 
+/// Its value is the inferred name that `--name` took the place of.
+pub(crate) const NAME_OPTION: &str = "name";
+
 /// `--port` also asks for a health check, and a command after `--` turns off the build of a Node project. Each of these two is
 /// named after the setting that its flag gives, and lasts as long as that does.
 pub(crate) const PORT_OPTION: &str = "ports";
