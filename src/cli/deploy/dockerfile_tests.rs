@@ -27,6 +27,11 @@ struct Line {
 
 /// The plan for a project `shop` with a Dockerfile and these files.
 fn plan(files: &[(&str, &str)], flags: &str) -> Result<Option<Plan>, CliError> {
+    plan_over(files, flags, None)
+}
+
+/// As [`plan`], if the agent may exist. A project whose only file is `none` has no Dockerfile.
+fn plan_over(files: &[(&str, &str)], flags: &str, current: Option<&Value>) -> Result<Option<Plan>, CliError> {
     let args = Line::parse_from(["deploy"].into_iter().chain(flags.split_whitespace())).args;
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("shop");
@@ -34,7 +39,14 @@ fn plan(files: &[(&str, &str)], flags: &str) -> Result<Option<Plan>, CliError> {
     for (name, text) in files.iter().chain(&[(DOCKERFILE, "")]) {
         fs::write(root.join(name), text).unwrap();
     }
-    Plan::of(args.options(), &Project::read(Location::of(&root, None)?)?)
+    if files == [("none", "")] {
+        fs::remove_file(root.join(DOCKERFILE)).unwrap();
+    }
+    let mut project = Project::read(Location::of(&root, None)?)?;
+    project.existing.extend(
+        current.map(|spec| std::sync::Arc::new(serde_json::from_value::<AgentSpec>(spec.clone()).unwrap())),
+    );
+    Plan::of(args.options(), &project)
 }
 
 fn spec(flags: &str, image: Value) -> Result<AgentSpec, CliError> {
@@ -47,7 +59,7 @@ fn spec(flags: &str, image: Value) -> Result<AgentSpec, CliError> {
 fn a_project_that_runs_without_its_dockerfile_needs_to_ask_for_it() {
     let (go, python, file) = (("main.go", ""), ("main.py", ""), "quorate.toml");
     let several = "[[agents]]\nname = 'web'\n[[agents]]\nname = 'work'\ncommand = 'work'";
-    // `Some(true)` uses the Dockerfile only if the agent already does.
+    // `Some(true)` leaves the Dockerfile unused.
     for (files, flags, expected) in [
         (vec![go], "", Some(false)),
         (vec![go, (file, several)], "", Some(false)),
@@ -65,6 +77,37 @@ fn a_project_that_runs_without_its_dockerfile_needs_to_ask_for_it() {
         let found = plan(&files, flags).unwrap().map(|plan| plan.is_optional);
         assert_eq!(found, expected, "{files:?} {flags}");
     }
+}
+
+#[test]
+fn an_existing_agent_keeps_its_kind_of_deployment_and_its_dockerfile() {
+    let id = "0".repeat(64);
+    let bundled = json!({"name": "shop", "command": "sh", "bundles": {"code": id}});
+    let mut built =
+        json!({"name": "shop", "image": "upload.invalid/shop", "image_upload": {"config": id, "layers": []}});
+    let file = |files: &[(&str, &str)], flags, current: &Value| {
+        let plan = plan_over(files, flags, Some(current)).unwrap();
+        plan.filter(|plan| !plan.is_optional)
+            .map(|plan| plan.recipe.file.display().to_string())
+    };
+    let procfile = [("Procfile", "web: ./serve")];
+    assert_eq!(file(&procfile, "", &bundled), None);
+    assert_eq!(file(&procfile, "--dockerfile", &bundled).unwrap(), DOCKERFILE);
+    assert_eq!(file(&[("main.py", "")], "", &built).unwrap(), DOCKERFILE);
+    assert_eq!(file(&procfile, "--no-dockerfile", &built), None);
+    assert_fails(
+        plan_over(&[("none", "")], "", Some(&built)),
+        "--no-dockerfile to switch",
+    );
+
+    built["last_deploy"] = json!({"options": {"dockerfile": "prod"}});
+    assert_eq!(file(&[("prod", "")], "", &built).unwrap(), "prod");
+    assert_eq!(
+        file(&[("prod", "")], "--unset dockerfile", &built).unwrap(),
+        DOCKERFILE
+    );
+    built["last_deploy"]["options"]["dockerfile"] = json!("../shop/prod");
+    assert_eq!(file(&[("prod", "")], "", &built).unwrap(), DOCKERFILE);
 }
 
 #[test]

@@ -75,3 +75,31 @@ pub(crate) fn target(agent: &Agent, to: Option<Generation>) -> Result<&PastSpec,
         )),
     })
 }
+
+#[cfg(any(test, feature = "test-util"))]
+impl crate::fixture::StateFixture {
+    /// Lets a rollout from the previous generation miss its deadline, while no replica is placed. Returns whether it was reverted.
+    pub fn fail_rollout(&mut self, id: crate::model::AgentId) -> bool {
+        use crate::command::{AgentCommand, Command};
+
+        let generation = |state: &State| state.agent(id).map_or(0, |agent| agent.generation);
+        let failing = generation(&self.state);
+        let rollout = crate::model::Rollout {
+            state: RolloutState::Rolling,
+            reason: "the spec was updated".into(),
+            from: failing - 1,
+            began: self.revision,
+            stepped_at: self.state.now(),
+            obstacle: None,
+            probation_until: None,
+        };
+        self.state
+            .change_agent(id, |agent| agent.rollout = Some(rollout.into()));
+        // A longer step would count as an outage, which extends the deadline.
+        (0..100).any(|_| {
+            self.revision += 50_000;
+            let advanced = self.apply(Command::Agent(AgentCommand::Advance(vec![id])));
+            advanced.is_ok() && generation(&self.state) > failing
+        })
+    }
+}

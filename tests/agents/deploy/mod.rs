@@ -7,6 +7,7 @@ mod data;
 pub mod laptop;
 mod launcher;
 mod namespaces;
+mod overrides;
 mod platforms;
 mod release;
 mod second_deploy;

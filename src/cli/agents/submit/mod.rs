@@ -11,6 +11,8 @@ pub(crate) mod permission;
 mod project;
 mod record;
 mod secret_env;
+#[cfg(test)]
+mod tests;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
