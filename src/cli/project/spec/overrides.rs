@@ -59,11 +59,19 @@ fn updated(current: &AgentSpec, record: &LastDeploy) -> BTreeSet<String> {
     if let Ok(mut bare) = serde_json::from_value::<AgentSpec>(without) {
         bare.add_defaults(u16::MAX);
         bare.complete_history(true);
+        // They also give a container to an image with volumes, which only an engine can know.
+        let mut inheriting = bare.clone();
+        inheriting.inherit_defaults(current);
+        bare.container = inheriting.container;
         let defaults = chosen(&bare);
         keys.retain(|key| !added.contains_key(key) || defaults.get(key) != now.get(key));
     }
     if COMMAND.iter().any(|key| keys.contains(*key)) {
         keys.extend(COMMAND.map(str::to_owned));
+    }
+    // The default `retry` applies only as a whole, so an update of one field takes the others along.
+    if keys.iter().any(|key| is_within(key, "retry")) && !record.file.contains_key("retry") {
+        keys.extend(now.keys().filter(|key| is_within(key, "retry")).cloned());
     }
     // No port is inferred for a check of the user's own.
     if keys.contains("health.kind") && now.contains_key("health.port") {
