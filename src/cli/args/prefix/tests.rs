@@ -103,7 +103,7 @@ const IN_SPECS: &str = "deploy:name project_name secret config subscribe allow_s
 
 /// The textual arguments that name no object of a namespace.
 const OTHER_TEXT: &str = "command content_type expose host id idempotency_key image key payload prefix profile restart \
-    schedule search sort_by spread strategy timezone traceparent user value working_dir migrate:to \
+    schedule search sort_by spread strategy timezone traceparent unset user value working_dir migrate:to \
     prefer_bundle prefer_replica files:at files:path restore:to";
 
 /// Collects the arguments that could hold a name, as `NOUN VERB:ID`.

@@ -123,10 +123,13 @@ impl Unset {
         for asked in &self.keys {
             let is_in =
                 |settings: &Settings| settings.iter().any(|(key, value)| self.names(asked, key, value));
+            let is_inherited = |(key, value): (&String, &Value)| {
+                !self.names(asked, key, value) || inherited.get(key) == Some(value)
+            };
             let shown = escaped(asked);
             if is_in(given) {
                 eprintln!("`{shown}` of agent {name} is set as the file or a flag says");
-            } else if is_in(&inherited) {
+            } else if is_in(&inherited) && settings::chosen(current).iter().all(is_inherited) {
                 return Err(CliError::usage(
                     format!(
                         "`{shown}` of agent {name} cannot be unset, because a spec that omits it leaves it unchanged"

@@ -127,6 +127,18 @@ fn reset_drops_every_override_and_the_defaults_of_the_managers_are_none() {
 }
 
 #[test]
+fn an_update_of_one_retry_setting_keeps_the_other_defaults() {
+    let mut cluster = deployed(&json!({}), "");
+    let standard = cluster.spec().retry;
+    cluster.update(&words("--set retry.first_delay_seconds=7"));
+    let updated = cluster.spec().retry;
+    cluster.deploy(&[]);
+    assert_eq!(cluster.spec().retry, updated);
+    cluster.deploy(&words("--unset retry"));
+    assert_eq!(cluster.spec().retry, standard);
+}
+
+#[test]
 fn an_unset_that_cannot_work_is_refused() {
     assert!(
         unset::key("shedule")

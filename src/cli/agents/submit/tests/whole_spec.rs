@@ -45,6 +45,7 @@ container.cap_add            | back   | [NET_ADMIN] | [] | CONTAINER
 container.extra_hosts        | back   | ['a:192.0.2.1'] | ['b:192.0.2.2'] | CONTAINER
 container.hostname           | back   | a | b | CONTAINER
 container.keeps_image_volumes | back  | true | false | CONTAINER
+container.kept_paths         | back   | [/a] | [/b] | CONTAINER
 container.mounts             | back   | [{kind: tmpfs, target: /a}] | [{kind: volume, source: b, target: /b}] | CONTAINER
 container.networks           | back   | [a] | [b] | CONTAINER
 container.privileged         | back   | true | false | CONTAINER
@@ -68,6 +69,7 @@ expose.signature             | back   | {secret: a, scheme: stripe} | {secret: b
 expose.timeout_seconds       | back   | 30 | 40 | {expose: http}
 files.exclude                | stays  | [a] | [b]
 files.exclude_volumes        | stays  | [/a] | [/b]
+files.image                  | stays  | true | false | {image: app}
 files.keep                   | narrow | false | true
 files.move_after_seconds     | stays  | 30 | 40
 files.prefer                 | stays  | {a: bundle} | {a: replica}
@@ -109,6 +111,8 @@ restart                      | back   | never | on_failure
 retry.first_delay_seconds    | back   | 7 | 8
 retry.max_delay_seconds      | back   | 7 | 8
 retry.message_seconds        | back   | 7 | 8
+retry.ordered_seconds        | back   | 7 | 8
+retry.request_seconds        | back   | 7 | 8
 retry.timer_seconds          | back   | 7 | 8
 schedule.cron                | back   | '0 1 * * *' | '0 2 * * *' | JOB
 schedule.missed              | back   | skip | all | JOB
@@ -123,6 +127,7 @@ strategy                     | back   | spread | affinity
 subscribe                    | back   | [a.x] | [b.x, a.x]
 sync                         | stays  | true | false
 timeout_seconds              | back   | 30 | 40
+trust_prefix                 | stays  | true | false
 update.deadline_seconds      | back   | 30 | 40
 update.max_parallel          | back   | 2 | 3
 update.min_healthy           | back   | 1 | 2
