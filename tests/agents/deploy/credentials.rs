@@ -154,7 +154,10 @@ async fn the_values_of_an_environment_file_are_secrets_of_their_generation() {
         "Procfile",
         "web: sh run.sh\nworker: sh run.sh\nrelease: test -n \"$KEY\"\n",
     );
-    project.write("quorate.toml", "processes = ['worker']");
+    project.write(
+        "quorate.toml",
+        "processes = ['worker']\nhealth = { kind = 'exec', command = ['true'] }",
+    );
     let many: String = (0..40).map(|n| format!("V{n}=value{n}\n")).collect();
     let write_env = |key: &str| project.write(".env", &format!("KEY={key}\nMODE=file\n{many}"));
     let secrets = async || stage.ok("secret ls -q").await.lines().count();

@@ -221,7 +221,7 @@ async fn an_image_gets_no_credentials_from_its_context() {
     let write = |name: &str, text: &str| fs::write(project.join(name), text).unwrap();
     let token = fs::read_to_string(stage.cluster.bundle().join("admin.token")).unwrap();
     let dockerfile = format!(
-        "FROM scratch\nLABEL {label}\nCOPY . /app/\nRUN [\"/app/busybox\", \"ls\", \"-Am\", \"/app\"]\nCMD [\"/app/busybox\"]\n"
+        "FROM scratch\nLABEL {label}\nCOPY . /app/\nRUN [\"/app/busybox\", \"ls\", \"-A\", \"/app\"]\nCMD [\"/app/busybox\"]\n"
     );
     write("Dockerfile", &dockerfile);
     write(".dockerignore", "*.md\n");
@@ -240,7 +240,7 @@ async fn an_image_gets_no_credentials_from_its_context() {
     let (code, said) = deploy().await;
     assert_eq!(code, Some(0), "{said}");
     for words in [
-        "\nDockerfile, busybox\n",
+        "\nDockerfile\nbusybox\n",
         "credentials: ci;",
         "`--env-file site/.env`",
     ] {
