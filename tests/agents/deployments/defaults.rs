@@ -114,10 +114,14 @@ async fn a_replica_stores_no_blob_until_it_writes() {
 async fn finalize_names_the_command_that_turns_the_defaults_on() {
     let stage = Stage::with_processes(&["a"]).await;
     // An update adds no default, so these end up like the agents of an earlier release.
-    for (name, kind) in [("old", "service"), ("once", "job")] {
+    for (name, kind, constraints) in [("old", "service", ""), ("once", "job", "zone=none")] {
         for policy in ["at_least_once", "exclusive"] {
             stage
-                .deploy(name, IDLE, json!({"kind": kind, "on_disconnect": policy}))
+                .deploy(
+                    name,
+                    IDLE,
+                    json!({"kind": kind, "constraints": constraints, "on_disconnect": policy}),
+                )
                 .await;
         }
     }
