@@ -82,7 +82,11 @@ async fn an_update_does_not_delete_a_database_unasked() {
     project.write("quorate.toml", "keep_files = ['app.db']\ninclude = ['app.db']");
     deploy(&stage, "shop --discard-data").await;
     prints(&stage, "shop", "a a").await;
-    deploy(&stage, "shop --env A=2").await;
+    // The database is kept by now, but `notes` is not.
+    stage
+        .fails("deploy shop --env A=2", 1, "has written: ./notes\n")
+        .await;
+    deploy(&stage, "shop --env A=2 --discard-data").await;
     prints(&stage, "shop", "a a a").await;
 }
 
@@ -315,14 +319,14 @@ async fn a_program_with_its_own_checkpoints_resumes_with_and_without_kept_files(
         assert!(saved > 0);
         assert_eq!(resumed().await, saved);
 
-        // A plain upload replaces the checkpoint in both cases.
+        // A plain upload replaces the checkpoint in both cases, and with it the files that the program has kept.
         let fill = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(\
             'create table tally (at, container);' + 'insert into tally values (0, 0);' * 500)";
         let mut python = Command::new("python3");
         python.args(["-c", fill]).arg(project.0.join("other.db"));
         assert!(python.status().unwrap().success());
         agent("pause NAME --wait").await;
-        agent("checkpoint put NAME NAME/other.db").await;
+        agent("checkpoint put NAME NAME/other.db --discard-data").await;
         agent("resume NAME --wait").await;
         assert_eq!(resumed().await, 500);
     }
