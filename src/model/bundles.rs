@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{
     Blob, BlobId, BlobIdError, Revision, SpecError, Timestamp,
-    agents::spec_validation::{bounded, line, rule},
+    agents::spec::validation::{bounded, line, rule},
     encoding::{named::named, schema::text_schema},
 };
 

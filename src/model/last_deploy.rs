@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{AgentSpec, SpecError, agents::spec_validation::bounded, encoding::named::named};
+use crate::{AgentSpec, SpecError, agents::spec::validation::bounded, encoding::named::named};
 
 /// It has room for the digests of a spec with the most variables, labels and list entries.
 const MAX_BYTES: usize = 512 << 10;

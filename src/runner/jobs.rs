@@ -28,8 +28,8 @@ use super::{
     blocking,
     files::sync::holds_result,
     process::{
-        program::{ending, exit_code},
         shim_link::ShimExit,
+        status::{ending, exit_code},
     },
 };
 use crate::{

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use crate::{
     Constraints, HostPattern, Name, Revision, SpecError, Timestamp,
-    agents::spec_validation::{bounded, rule},
+    agents::spec::validation::{bounded, rule},
     encoding::{named::named, schema::text_schema},
     hub::{Address, CLUSTER_TOKEN},
 };

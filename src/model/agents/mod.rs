@@ -17,6 +17,4 @@ pub(super) mod rollout;
 pub(super) mod schedule;
 pub(super) mod sleep;
 pub(super) mod spec;
-mod spec_size;
-pub(super) mod spec_validation;
 mod sync;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
-    Agent, AgentKind, AgentSpec, Desired, SpecError, agents::spec_validation::within, encoding::named::named,
+    Agent, AgentKind, AgentSpec, Desired, SpecError, agents::spec::validation::within, encoding::named::named,
 };
 
 /// The idle time of an agent that sets `autoscale` but not `sleep_after_seconds`.

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::{
     AgentSpec, FilesPolicy, SpecError,
-    agents::spec_validation::{bounded, line, rule},
+    agents::spec::validation::{bounded, line, rule},
 };
 
 const MAX_CHOICES: usize = 64;

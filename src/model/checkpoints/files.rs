@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{
     AgentKind, AgentSpec, ConflictSide, Handover, Mount, MountKind, SpecError,
-    agents::spec_validation::{bounded, line, rule, within},
+    agents::spec::validation::{bounded, line, rule, within},
     encoding::named::named,
 };
 

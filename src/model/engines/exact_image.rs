@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use crate::{
     AgentSpec, BlobId, BundleId, Container, PoolSpec, SERVICE_LABEL, SpecError,
-    agents::spec_validation::bounded, encoding::named::named,
+    agents::spec::validation::bounded, encoding::named::named,
 };
 
 /// The label with the digest that an image pool and its containers are reserved for, if their agents record one.

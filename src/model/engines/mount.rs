@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{
     BundleId, Grant, MAX_CONTAINER_ENTRIES, NetworkName, SpecError,
-    agents::spec_validation::{bounded, line, rule},
+    agents::spec::validation::{bounded, line, rule},
     encoding::named::named,
 };
 

@@ -15,7 +15,7 @@ use super::pool::is_zero;
 use crate::{
     AgentKind, AgentSpec, BundleId, Container, Grant, Handover, Mount, Name, NetworkName, PoolSpec,
     SpecError,
-    agents::spec_validation::{bounded, line, mount_target, rule, within},
+    agents::spec::validation::{bounded, line, mount_target, rule, within},
     encoding::named::named,
 };
 

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use super::{Address, CLUSTER_TOKEN, Key, TopicPattern, as_text, shortened};
 use crate::{
     AgentSpec, Name, NamePattern, SpecError,
-    agents::spec_validation,
+    agents::spec::validation,
     encoding::{named::named, schema::text_schema},
     name_prefix,
 };
@@ -163,10 +163,10 @@ impl MailboxPolicy {
     /// # Errors
     /// [`SpecError::Range`].
     pub fn check(&self) -> Result<(), SpecError> {
-        spec_validation::within("mailbox.ack_seconds", self.ack_seconds, 1..=86_400)?;
-        spec_validation::within("mailbox.max_attempts", self.max_attempts, 1..=1000)?;
-        spec_validation::within("mailbox.max_messages", self.max_messages, 1..=1_000_000)?;
-        spec_validation::within("mailbox.max_bytes", self.max_bytes, 1024..=256 << 20)
+        validation::within("mailbox.ack_seconds", self.ack_seconds, 1..=86_400)?;
+        validation::within("mailbox.max_attempts", self.max_attempts, 1..=1000)?;
+        validation::within("mailbox.max_messages", self.max_messages, 1..=1_000_000)?;
+        validation::within("mailbox.max_bytes", self.max_bytes, 1024..=256 << 20)
     }
 }
 
@@ -241,11 +241,11 @@ impl AgentSpec {
     }
 
     pub(crate) fn check_hub(&self) -> Result<(), SpecError> {
-        spec_validation::bounded("subscribe", self.subscribe.len(), MAX_SUBSCRIPTIONS)?;
+        validation::bounded("subscribe", self.subscribe.len(), MAX_SUBSCRIPTIONS)?;
         if let Some(allow) = &self.allow {
-            spec_validation::bounded("allow.send", allow.send.len(), MAX_SUBSCRIPTIONS)?;
-            spec_validation::bounded("allow.call", allow.call.len(), MAX_SUBSCRIPTIONS)?;
-            spec_validation::bounded("allow.read", allow.read.len(), MAX_SUBSCRIPTIONS)?;
+            validation::bounded("allow.send", allow.send.len(), MAX_SUBSCRIPTIONS)?;
+            validation::bounded("allow.call", allow.call.len(), MAX_SUBSCRIPTIONS)?;
+            validation::bounded("allow.read", allow.read.len(), MAX_SUBSCRIPTIONS)?;
         }
         self.mailbox.as_deref().map_or(Ok(()), MailboxPolicy::check)
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{DEFAULT_TTL_SECONDS, MailboxPolicy, MessageKind, OutgoingMessage};
-use crate::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
+use crate::{AgentSpec, SpecError, agents::spec::validation::within, encoding::named::named};
 
 /// The retry schedule. A message becomes a dead letter when both its time here and `mailbox.max_attempts` are used up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -19,7 +19,7 @@ use crate::{
     process::{
         handle::{Launch, Spawner, Wiring},
         output::last_written,
-        program::ending,
+        status::ending,
     },
     streams::proxy::to_loopback,
 };

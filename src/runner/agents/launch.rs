@@ -22,9 +22,9 @@ use crate::{
         exec,
         handle::Process,
         output::{Dropped, last_words},
-        program::{ending, exit_code},
         shim::signals::Scope,
         shim_link::ShimExit,
+        status::{ending, exit_code},
     },
 };
 

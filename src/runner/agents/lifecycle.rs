@@ -27,11 +27,11 @@ use crate::{
     model::{AgentSpec, AgentState, ProcessSignal, Revision},
     process::{
         handle::Process,
-        program::exit_code,
         shim::{
             control::{Request, StopPolicy},
             signals::Scope,
         },
+        status::exit_code,
     },
     streams::proxy::Endpoint,
 };

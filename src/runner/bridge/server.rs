@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::codec::{AnyDelimiterCodec, FramedRead};
 
 use super::{MAX_MESSAGE_BYTES, lock, replies::Rejection, routes::Routes};
-use crate::{http::json_text, process::program::exit_code};
+use crate::{http::json_text, process::status::exit_code};
 
 /// The time that a process gets to exit after its input is closed, and again after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);

@@ -9,4 +9,5 @@ pub(super) mod shim;
 pub(super) mod shim_link;
 pub(super) mod shims;
 mod start_errors;
+pub(super) mod status;
 pub(super) mod stray;

@@ -5,12 +5,8 @@ use std::{
     ffi::OsString,
     fs, io,
     os::unix::fs::{MetadataExt, PermissionsExt},
-    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
-    process::ExitStatus,
 };
-
-use nix::sys::signal::Signal;
 
 use super::{
     exec::Options,
@@ -20,10 +16,7 @@ use super::{
 use crate::{
     blocking, bridge,
     isolation::level::Workplace,
-    model::{
-        AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision,
-        text::quote_output,
-    },
+    model::{AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision},
 };
 
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -277,12 +270,6 @@ impl Launch {
     }
 }
 
-/// A process's exit code as a shell has it: 128 and the number of a signal that ended it.
-pub(crate) fn exit_code(status: ExitStatus) -> u8 {
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
-    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
-}
-
 /// The file of a command: a path (relative ones from the working directory), or a name on `PATH`.
 pub(crate) fn find_program(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
     if command.contains('/') {
@@ -317,28 +304,6 @@ fn plain(error: &io::Error) -> String {
         io::ErrorKind::NotFound => "no such file".into(),
         io::ErrorKind::PermissionDenied => "permission denied".into(),
         _ => error.to_string(),
-    }
-}
-
-/// How a process ended, in words; `last` is what it said last.
-pub(crate) fn ending(status: ExitStatus, last: Option<&str>) -> String {
-    let words = match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exited with status {code}"),
-        (None, Some(number)) => {
-            let name =
-                Signal::try_from(number).map_or_else(|_| format!("signal {number}"), |s| s.to_string());
-            let hint = if number == Signal::SIGKILL as i32 {
-                " (manually, or out of memory)"
-            } else {
-                ""
-            };
-            format!("killed by {name}{hint}")
-        }
-        (None, None) => format!("exited: {status}"),
-    };
-    match last.filter(|_| !status.success()) {
-        Some(last) => quote_output(&words, last),
-        None => words,
     }
 }
 
@@ -446,25 +411,5 @@ mod tests {
             error,
             "cannot use the working directory /no/such/dir: no such file"
         );
-    }
-
-    #[test]
-    fn endings_are_told_in_words() {
-        let exited = |code: i32| ExitStatus::from_raw(code << 8);
-        assert_eq!(ending(exited(0), Some("bye")), "exited with status 0");
-        assert_eq!(ending(exited(3), None), "exited with status 3");
-        assert_eq!(
-            ending(exited(1), Some("no db")),
-            "exited with status 1; its last words: no db"
-        );
-        assert_eq!(
-            ending(exited(127), Some("cannot run /x: nope")),
-            "exited with status 127; its last words: cannot run /x: nope"
-        );
-        assert_eq!(
-            ending(ExitStatus::from_raw(9), None),
-            "killed by SIGKILL (manually, or out of memory)"
-        );
-        assert_eq!(ending(ExitStatus::from_raw(15), None), "killed by SIGTERM");
     }
 }

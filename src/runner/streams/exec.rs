@@ -26,7 +26,7 @@ use crate::{
     process::{
         exec::Options,
         handle::{Launch, Process, Wiring},
-        program::exit_code,
+        status::exit_code,
         stray::Mark,
     },
     wire::{WireError, read_frame, streams::Stream, write_frame},

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{AgentSpec, SpecError, agents::spec_validation::within, encoding::named::named};
+use crate::{AgentSpec, SpecError, agents::spec::validation::within, encoding::named::named};
 
 /// The limits on an agent's keys, state and timers. Lowering a limit removes nothing, but prevents further growth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

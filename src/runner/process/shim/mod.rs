@@ -52,8 +52,8 @@ use self::{control::Control, watch::Progress};
 use super::{
     exec::{self, CANNOT_RUN, Options, RUNNER_GONE},
     output::Capture,
-    program::exit_code,
     shim_link::{ShimExit, ShimLink},
+    status::exit_code,
     stray,
 };
 use crate::{

@@ -30,8 +30,8 @@ use super::{
 use crate::{
     liveness::boot_instant::BootInstant,
     process::{
-        program::ending,
         shim_link::{ShimExit, ShimLink},
+        status::ending,
     },
 };
 

@@ -1,5 +1,8 @@
 //! An agent's spec: what to run, where, and how.
 
+mod size;
+pub(crate) mod validation;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
