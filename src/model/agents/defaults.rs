@@ -42,6 +42,12 @@ const DEFAULTS: &[SafeDefault] = &[
     },
     SafeDefault {
         since: 5,
+        flag: "--set files.home=true",
+        add: add_home,
+        inherit: inherit_home,
+    },
+    SafeDefault {
+        since: 5,
         flag: "--set retry.messages=15m --set retry.ordered=1d --set retry.requests=0s",
         add: add_retry,
         inherit: inherit_retry,
@@ -64,26 +70,50 @@ fn keep_files(spec: &mut AgentSpec) {
     }
 }
 
-fn sets_attempts(spec: &AgentSpec) -> bool {
+fn add_home(spec: &mut AgentSpec) {
+    if let Some(files) = spec
+        .files
+        .as_mut()
+        .filter(|files| files.keep && spec.image.is_none())
+    {
+        files.home.get_or_insert(true);
+    }
+}
+
+fn inherit_home(spec: &mut AgentSpec, current: &AgentSpec) {
+    if let Some((own, theirs)) = spec.files.as_mut().zip(current.files.as_ref()) {
+        own.home = own.home.or(theirs.home);
+    }
+}
+
+fn limits_attempts(spec: &AgentSpec) -> bool {
     spec.mailbox
         .as_ref()
-        .is_some_and(|mailbox| mailbox.sets_attempts())
+        .is_some_and(|mailbox| mailbox.limits_attempts())
 }
 
 fn add_retry(spec: &mut AgentSpec) {
-    if spec.retry.is_none() && !sets_attempts(spec) {
-        spec.retry = Some(Box::new(RetryPolicy::STANDARD));
+    if spec.retry.is_none() && !limits_attempts(spec) {
+        spec.retry = Some(Box::default());
+    }
+    // A spec that only changes the delays or the timers has not asked to give up sooner.
+    let standard = RetryPolicy::STANDARD;
+    if let Some(retry) = &mut spec.retry
+        && retry.message_seconds == standard.message_seconds
+    {
+        retry.ordered_seconds = retry.ordered_seconds.or(standard.ordered_seconds);
+        retry.request_seconds = retry.request_seconds.or(standard.request_seconds);
     }
 }
 
 fn inherit_retry(spec: &mut AgentSpec, current: &AgentSpec) {
     // Old logs replay through this, and an agent that never had a schedule gets none.
-    if current.since() < 5 || current.retry.is_none() && !sets_attempts(current) {
+    if current.since() < 5 || current.retry.is_none() && !limits_attempts(current) {
         return;
     }
     // `agent update` sends the default back, where it would override the new `max_attempts`.
     let is_unchanged = spec.retry == current.retry && spec.retry.as_deref() == Some(&RetryPolicy::STANDARD);
-    if is_unchanged && sets_attempts(spec) && !sets_attempts(current) {
+    if is_unchanged && limits_attempts(spec) && !limits_attempts(current) {
         spec.retry = None;
     }
     add_retry(spec);
@@ -164,7 +194,22 @@ mod tests {
             (json!({}), standard),
             (json!({"mailbox": {"ack_seconds": 60}}), standard),
             (json!({"mailbox": {"max_attempts": 2}}), None),
-            (json!({"retry": {}}), Some(RetryPolicy::default())),
+            (json!({"mailbox": {"max_attempts": 10}}), standard),
+            (json!({"retry": {}}), standard),
+            (
+                json!({"retry": {"timer_seconds": 7}}),
+                Some(RetryPolicy {
+                    timer_seconds: 7,
+                    ..RetryPolicy::STANDARD
+                }),
+            ),
+            (
+                json!({"retry": {"message_seconds": 0}}),
+                Some(RetryPolicy {
+                    message_seconds: 0,
+                    ..RetryPolicy::default()
+                }),
+            ),
         ];
         for (first, _) in &cases {
             let current = created(first.clone());

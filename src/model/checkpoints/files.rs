@@ -35,6 +35,10 @@ pub struct FilesPolicy {
     /// that omits it leaves it unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<bool>,
+    /// The private home is `$HOME` also under a runner that does not switch users. The managers turn this on for a new agent without
+    /// an `image`, and an update that omits it leaves it unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<bool>,
     /// Files beside the code, below the `WORKDIR` and in the home directory that are not saved, as the patterns of a `.gitignore` file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
@@ -58,6 +62,7 @@ named!(
     FilesPolicy,
     omit & [
         "image",
+        "home",
         "exclude",
         "exclude_volumes",
         "move_after_seconds",
@@ -70,6 +75,7 @@ impl Default for FilesPolicy {
         Self {
             keep: true,
             image: None,
+            home: None,
             exclude: Vec::new(),
             exclude_volumes: Vec::new(),
             move_after_seconds: None,
@@ -110,6 +116,11 @@ impl AgentSpec {
     /// Without `files.image`, a service that runs from its image keeps only volumes.
     pub fn keeps_home(&self) -> bool {
         self.keeps_files() && (self.container.is_none() || self.bundles.is_some() || self.has_kept_image())
+    }
+
+    /// Whether its private home replaces that of the runner's user. An image may have installed packages in its user's home.
+    pub fn has_private_home(&self) -> bool {
+        self.image.is_none() && self.files_policy().is_some_and(|files| files.home == Some(true))
     }
 
     /// Whether all of its kept files outlive its container.

@@ -133,7 +133,7 @@ pub struct MailboxPolicy {
     #[schema(minimum = 1, maximum = 86400, default = 30)]
     pub ack_seconds: u32,
     /// The number of failed attempts after which a message becomes a dead letter, once its time in `retry` has passed too.
-    /// Any other value than the default turns off the default `retry`.
+    /// A value below the default turns off the default `retry`.
     #[schema(minimum = 1, maximum = 1000, default = 5)]
     pub max_attempts: u32,
     /// The maximum number of messages in the mailbox, including dead letters.
@@ -218,11 +218,15 @@ impl AgentSpec {
         name_prefix(agent) == name_prefix(&self.name) || self.allows_call(agent)
     }
 
-    /// Whether it may subscribe to these topics.
-    pub fn may_read(&self, topics: &TopicPattern) -> bool {
+    /// Whether `allow.read` or `subscribe` covers these topics.
+    pub fn allows_read(&self, topics: &TopicPattern) -> bool {
         let opened = self.allow.iter().flat_map(|allow| &allow.read);
-        topics.root() == name_prefix(&self.name) && topics.root() != CLUSTER_TOKEN
-            || opened.chain(&self.subscribe).any(|one| one.covers(topics))
+        opened.chain(&self.subscribe).any(|one| one.covers(topics))
+    }
+
+    /// Whether it may subscribe to these topics, as far as the names decide that.
+    pub fn may_read(&self, topics: &TopicPattern) -> bool {
+        topics.root() == name_prefix(&self.name) && topics.root() != CLUSTER_TOKEN || self.allows_read(topics)
     }
 
     /// Whether it uses a field or an address pattern that came with keys.

@@ -22,9 +22,9 @@ pub struct RetryPolicy {
     #[schema(maximum = 604800, default = 86400)]
     pub timer_seconds: u32,
     /// How long any other message is retried, in seconds. The messages that must follow it wait meanwhile.
-    #[schema(maximum = 604800)]
+    #[schema(maximum = 604800, default = 900)]
     pub message_seconds: u32,
-    /// Replaces `message_seconds` for webhooks, and for messages with an ordering key or to a key, unless the receiver crashes.
+    /// Replaces `message_seconds` for webhooks, and for messages with an ordering key or to a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 604800)]
     pub ordered_seconds: Option<u32>,
@@ -42,7 +42,7 @@ impl Default for RetryPolicy {
             first_delay_seconds: 1,
             max_delay_seconds: 300,
             timer_seconds: 86_400,
-            message_seconds: 0,
+            message_seconds: Self::STANDARD.message_seconds,
             ordered_seconds: None,
             request_seconds: None,
         }
@@ -66,18 +66,12 @@ impl RetryPolicy {
     }
 
     /// How long a message other than a timer firing is retried, in seconds.
-    pub fn window_seconds(&self, post: &OutgoingMessage, has_crashed: bool) -> u32 {
+    pub fn window_seconds(&self, post: &OutgoingMessage) -> u32 {
         let is_ordered = post.key.is_some() || post.to.key().is_some();
-        let window = match (self.request_seconds, self.ordered_seconds) {
-            (Some(seconds), _) if post.kind == MessageKind::Request => return seconds,
+        match (self.request_seconds, self.ordered_seconds) {
+            (Some(seconds), _) if post.kind == MessageKind::Request => seconds,
             (_, Some(seconds)) if is_ordered => seconds,
             _ => self.message_seconds,
-        };
-        // A crash interrupts all other messages of the process, so an ordering key no longer limits the harm.
-        if has_crashed {
-            window.min(self.message_seconds)
-        } else {
-            window
         }
     }
 
@@ -98,9 +92,9 @@ impl RetryPolicy {
 }
 
 impl MailboxPolicy {
-    /// Whether `max_attempts` differs from its default. It then replaces [`RetryPolicy::STANDARD`].
-    pub fn sets_attempts(&self) -> bool {
-        self.max_attempts != Self::default().max_attempts
+    /// Whether `max_attempts` is below its default. It then replaces [`RetryPolicy::STANDARD`].
+    pub fn limits_attempts(&self) -> bool {
+        self.max_attempts < Self::default().max_attempts
     }
 }
 

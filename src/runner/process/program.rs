@@ -112,8 +112,7 @@ impl Inherited {
         let dir = spec.working_dir.as_ref().map(PathBuf::from).or(self.dir.clone());
         launch.dir = dir.unwrap_or_else(|| place.dir.clone());
         launch.env.retain(|(key, _)| !spec.clean_env || key == "PATH");
-        // An image may have installed packages in its user's home.
-        let has_private_home = spec.keeps_home() && spec.image.is_none();
+        let has_private_home = spec.has_private_home();
         if has_private_home {
             // A program would write to these directories of the runner's user, where nothing is saved.
             launch.env.retain(|(key, _)| !XDG_HOMES.contains(&key.as_str()));
@@ -382,10 +381,14 @@ mod tests {
     #[test]
     fn an_agent_that_keeps_files_has_its_own_home_without_a_user_of_its_own() {
         let home = tempfile::tempdir().unwrap();
-        let kept = AgentSpec {
+        let mut kept = AgentSpec {
             files: Some(Box::default()),
             ..spec("sh")
         };
+        // An agent of an earlier release may have its data there.
+        let launch = try_launch(&kept, home.path()).unwrap();
+        assert_eq!(launch.variable("HOME").unwrap(), "/home/runner");
+        kept.add_defaults(5);
         let launch = try_launch(&kept, home.path()).unwrap();
         assert_eq!(launch.variable("HOME").unwrap(), home.path());
         assert_eq!(launch.variable("XDG_DATA_HOME"), None);

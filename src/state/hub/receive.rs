@@ -216,8 +216,7 @@ impl State {
         if all.is_empty() {
             return 0;
         }
-        let mut crashed = self.retries(id).failure(self.reasons().receiver_exited(), 0);
-        crashed.is_crash = true;
+        let crashed = self.retries(id).failure(self.reasons().receiver_exited(), 0);
         self.change_mailbox(id, |mailbox, fates| {
             let each = all
                 .into_iter()

@@ -33,8 +33,6 @@ pub(super) struct Failure {
     pub why: SmolStr,
     /// The time of the retry, if the receiver chose it.
     pub retry_at: Option<Timestamp>,
-    /// Whether the receiver exited while it held the message.
-    pub is_crash: bool,
     retries: Retries,
 }
 
@@ -43,13 +41,12 @@ impl Retries {
         Failure {
             why: why.into(),
             retry_at: (delay_seconds > 0).then(|| self.now.after(seconds(delay_seconds))),
-            is_crash: false,
             retries: self,
         }
     }
 
     /// The schedule of a message, and whether it has time left.
-    fn schedule(self, letter: &MailboxEntry, has_crashed: bool) -> Option<(RetryPolicy, bool)> {
+    fn schedule(self, letter: &MailboxEntry) -> Option<(RetryPolicy, bool)> {
         let post = &letter.message.post;
         // Like the time to live, the window starts when the message becomes due or is resent.
         let ttl = post.ttl_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
@@ -64,7 +61,7 @@ impl Retries {
             // A message that has waited for a stopped agent, or behind a backlog, still gets all of its attempts.
             age = age.min(policy.total_delay(letter.attempts));
         }
-        Some((policy, age < seconds(policy.window_seconds(post, has_crashed))))
+        Some((policy, age < seconds(policy.window_seconds(post))))
     }
 
     /// The time of the next attempt of a message in JetStream, or `None` if it has no attempt left.
@@ -95,7 +92,7 @@ impl State {
         let spec = self.owner(id).filter(|_| self.is_v3()).map(|agent| &agent.spec);
         let chosen = spec.and_then(|spec| spec.retry.as_deref().copied());
         let inbox = (self.is_v5() && matches!(id, MailboxId::Inbox(_))).then(|| self.policy_of(id));
-        let inbox = inbox.filter(|policy| !policy.sets_attempts());
+        let inbox = inbox.filter(|policy| !policy.limits_attempts());
         let default = spec
             .filter(|spec| spec.mailbox.is_none())
             .map(|_| RetryPolicy::default());
@@ -135,7 +132,7 @@ impl Mailbox {
         if letter.expires == WITHDRAWN {
             return self.end(number, EntryEvent::Acknowledged, fates);
         }
-        let schedule = failure.retries.schedule(letter, failure.is_crash);
+        let schedule = failure.retries.schedule(letter);
         if letter.attempts >= most && schedule.is_none_or(|(_, has_time)| !has_time) {
             return self.end(number, EntryEvent::Dead(DeadReason::Attempts), fates);
         }

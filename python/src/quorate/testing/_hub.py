@@ -93,7 +93,7 @@ class Mailbox:
         if any(value < 1 for value in limits.values()):
             raise Invalid("invalid_request", "each field of `mailbox` must be at least 1")
         self.limits = {**MAILBOX_DEFAULTS, **limits}
-        self.retry = STANDARD if self.limits["max_attempts"] == MAILBOX_DEFAULTS["max_attempts"] else None
+        self.retry = STANDARD if self.limits["max_attempts"] >= MAILBOX_DEFAULTS["max_attempts"] else None
 
 
 class Hub:
@@ -318,15 +318,15 @@ class Hub:
     def release(self, mailbox: Mailbox, failure: str | None) -> None:
         """Returns all held messages to the mailbox. A `failure` costs the first one of each series an attempt."""
         for series in dict.fromkeys(entry.message["series"] for entry in mailbox.entries.values() if entry.is_held):
-            self._give_back(mailbox, series, failure, has_crashed=True)
+            self._give_back(mailbox, series, failure)
 
-    def _give_back(self, mailbox: Mailbox, series: str, failure: str | None = None, has_crashed: bool = False) -> None:
+    def _give_back(self, mailbox: Mailbox, series: str, failure: str | None = None) -> None:
         held = [entry for entry in mailbox.entries.values() if entry.is_held and entry.message["series"] == series]
         for entry in held:
             entry.is_held = False
         mailbox.blocked.pop(series, None)
         if held and failure:
-            self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure, has_crashed=has_crashed)
+            self._fail(mailbox, min(held, key=lambda entry: entry.message["number"]), failure)
 
     def _fail(
         self,
@@ -335,14 +335,13 @@ class Hub:
         failure: str,
         is_rejected: bool = False,
         delay_seconds: int = 0,
-        has_crashed: bool = False,
     ) -> None:
         entry.attempts, entry.failure = entry.attempts + 1, failure
         is_firing = "timer" in entry.message
         # The reader of an inbox chooses the delays of the first attempts.
         is_early = mailbox.address.startswith("inbox:") and entry.attempts < mailbox.limits["max_attempts"]
         retry = None if is_early else mailbox.retry
-        is_in_window = retry and retry.has_time(entry.message, (self.now - entry.due) / 1000, entry.attempts, has_crashed)
+        is_in_window = retry and retry.has_time(entry.message, (self.now - entry.due) / 1000, entry.attempts)
         delay = 1000 * (delay_seconds or (retry.delay_seconds(entry.attempts) if retry else 0))
         if is_rejected or (entry.attempts >= mailbox.limits["max_attempts"] and not is_in_window):
             self._bury(mailbox, entry, "rejected" if is_rejected else "attempts")

@@ -327,6 +327,7 @@ impl AgentSpec {
         if self.conflict_choices().next().is_some()
             || self.last_deploy.is_some()
             || self.mentions_kept_image()
+            || self.files.iter().any(|files| files.home.is_some())
             || self.trust_prefix.is_some()
             || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())
         {
@@ -408,6 +409,7 @@ impl AgentSpec {
             && self.has_writable_code() == other.has_writable_code()
             && self.kept_files() == other.kept_files()
             && self.saved_scope() == other.saved_scope()
+            && self.has_private_home() == other.has_private_home()
             && self.keeps_image_changes() == other.keeps_image_changes()
             && self.conflict_choices().eq(other.conflict_choices())
             && self.has_state_dir() == other.has_state_dir()

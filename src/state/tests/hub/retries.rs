@@ -54,7 +54,7 @@ fn the_kind_of_a_message_decides_how_long_it_is_retried() {
     let cases: [(Change, bool, u64); 4] = [
         (|_| {}, false, 900),
         (ordered, false, DAY),
-        (ordered, true, 900),
+        (ordered, true, DAY),
         (request, false, 15),
     ];
     for (change, crashes, window) in cases {
@@ -94,6 +94,7 @@ fn an_inbox_has_the_standard_schedule_unless_it_sets_its_attempts() {
     for (version, policy, expected) in [
         (5, json!({}), 12),
         (5, json!({"max_attempts": 2}), 2),
+        (5, json!({"max_attempts": 6}), 12),
         (4, json!({}), 5),
     ] {
         let mut bench = StateFixture::with_hub(&[2], json!({})).at_version(version);

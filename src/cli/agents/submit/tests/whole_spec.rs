@@ -69,6 +69,7 @@ expose.signature             | back   | {secret: a, scheme: stripe} | {secret: b
 expose.timeout_seconds       | back   | 30 | 40 | {expose: http}
 files.exclude                | stays  | [a] | [b]
 files.exclude_volumes        | stays  | [/a] | [/b]
+files.home                   | stays  | true | false
 files.image                  | stays  | true | false | {image: app}
 files.keep                   | narrow | false | true
 files.move_after_seconds     | stays  | 30 | 40
