@@ -1,6 +1,6 @@
 //! Resolves hub callers to their identity and policy, and addresses to mailboxes.
 
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
@@ -10,7 +10,9 @@ use crate::{
     model::{
         Agent, AgentId, AgentSpec, Desired, ExposeProtocol, Name, NamespaceGrant, PlacementRole, ReplicaId,
         Revision, Scope,
-        hub::{Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender},
+        hub::{
+            Address, CLUSTER_TOKEN, HubCaller, HubError, HubErrorKind, Key, MailboxId, Sender, TopicPattern,
+        },
         name_prefix,
     },
 };
@@ -248,7 +250,40 @@ impl State {
                 spec.name
             )));
         }
+        if let (Address::Topic(topic), Some(spec)) = (to, &who.spec)
+            && !spec.allows_send(to)
+            && !spec.subscribe.iter().any(|one| one.matches(topic))
+            && self.namespace_of(&spec.name).is_none()
+        {
+            let subscribers = self.subscribers(topic, MAX_RECIPIENTS);
+            let mut owners = subscribers.iter().filter_map(|id| self.owner(id));
+            let is_namesake = |other: &AgentSpec| name_prefix(&other.name) == topic.root();
+            if let Some(other) = owners.find(|one| is_namesake(&one.spec) && !spec.trusts(&one.spec)) {
+                return Err(HubErrorKind::Forbidden.because(format!(
+                    "agent `{}` may not send to `{to}`, whose subscriber `{}` was deployed separately: add `{to}` to `allow.send` in its spec",
+                    spec.name, other.spec.name
+                )));
+            }
+        }
         Ok(())
+    }
+
+    /// Whether an agent may subscribe at run time. The topics of its prefix are not its own while a stranger has that prefix too.
+    pub(crate) fn may_subscribe(&self, spec: &AgentSpec, topics: &TopicPattern) -> bool {
+        let prefix = name_prefix(&spec.name);
+        let has_stranger = || {
+            let names = self
+                .index
+                .agent_names
+                .range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+            let names = names
+                .map(|(name, _)| name)
+                .take_while(|name| name.starts_with(prefix));
+            names
+                .filter(|name| name_prefix(name) == prefix)
+                .any(|name| self.is_stranger(spec, name))
+        };
+        spec.allows_read(topics) || spec.may_read(topics) && !has_stranger()
     }
 
     /// Whether an agent may call another one through the proxy.

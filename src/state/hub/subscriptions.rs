@@ -92,7 +92,7 @@ impl State {
                 HubErrorKind::Invalid.because("the subscriptions of an inbox can only be set with `PUT`")
             );
         };
-        if let Some(topics) = add.iter().find(|topics| !spec.may_read(topics)) {
+        if let Some(topics) = add.iter().find(|topics| !self.may_subscribe(spec, topics)) {
             let remedy = who.lost_reach(topics.as_str());
             let remedy = remedy
                 .as_deref()

@@ -63,8 +63,8 @@ impl NatsStream {
         }
         let (mut signed, mut size, now) = (Signed::default(), 0, SystemTime::now().into());
         for post in posts {
-            let checked = who
-                .may_send(&post.to)
+            let checked = state
+                .check_send(who, &post.to)
                 .and_then(|()| Ok((topic_of(post)?, state.recipients(&post.to)?)));
             let (topic, recipients) = match checked {
                 Ok(checked) if size < TOGETHER_BYTES => checked,

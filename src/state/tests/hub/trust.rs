@@ -77,3 +77,28 @@ fn a_rollback_does_not_open_an_agent_to_its_namesakes() {
     assert_eq!(bench.state.agent(AgentId(4)).unwrap().spec.command, "x");
     assert_eq!(reaches(&mut bench), (false, false));
 }
+
+#[test]
+fn the_topics_of_a_prefix_do_not_connect_strangers() {
+    let bank = || json!({"trust_prefix": false, "subscribe": ["my.payments"]});
+    let allowed = json!({"allow": {"send": ["topic:my.>"], "read": ["my.>"]}});
+    for (scraper, has_namespace, expected) in [
+        (json!({}), false, false),
+        (json!({}), true, true),
+        (allowed, false, true),
+    ] {
+        let mut bench = with_namesakes(scraper, bank());
+        if has_namespace {
+            bench.put_namespace("my", json!({})).unwrap();
+        }
+        let scraper = bench.process(3, 1);
+        bench.send_as(&scraper, post("own", "topic:my.pages")).unwrap();
+        let sent = bench.send_as(&scraper, post("other", "topic:my.payments"));
+        assert_eq!(sent.is_ok(), expected);
+        let spec = &bench.state.agent(AgentId(3)).unwrap().spec;
+        assert_eq!(
+            bench.state.may_subscribe(spec, &"my.>".parse().unwrap()),
+            expected
+        );
+    }
+}
