@@ -79,9 +79,9 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Suspends these in a state that is being restored, and that no manager has loaded yet.
-    pub fn suspend_at_restore(&mut self, all: impl Iterator<Item = Suspended>) {
-        let words: Vec<_> = all.map(Suspended::word).collect();
+    /// Suspends all that it shares with its original, in a state that is being restored, and that no manager has loaded yet.
+    pub fn suspend_at_restore(&mut self) {
+        let words = Suspended::ALL.map(Suspended::word);
         let settings = Arc::make_mut(&mut self.settings);
         settings
             .values

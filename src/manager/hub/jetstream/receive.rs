@@ -13,7 +13,7 @@ use crate::{
     consensus::DEADLINE,
     hub::{Hub, batch::ENTRY_BYTES},
     model::{
-        Revision, Timestamp,
+        Revision, Suspended, Timestamp,
         hub::{
             DEFAULT_TTL_SECONDS, Delivery, Fetch, FetchResult, HubCaller, HubError, MAX_BATCH, MailboxId,
             Message, NatsReading, OrderingKey, Sender, first_number_of,
@@ -137,6 +137,10 @@ impl Hub {
         let Some(id) = who.mailboxes.last().filter(|_| !streams.is_empty()) else {
             return Ok(None);
         };
+        // The original's agents handle these messages too.
+        if self.consensus.objects().settings().suspends(Suspended::JetStream) {
+            return Ok(Some(Instant::now() + POLL));
+        }
         // A busy stream must not keep the others waiting.
         let (start, mut pause) = (rand::random_range(0..streams.len()), None::<Duration>);
         for stream in streams.iter().cycle().skip(start).take(streams.len()) {

@@ -18,7 +18,7 @@ use super::recover::nobody_listens;
 use crate::{
     config::ManagerConfig,
     consensus::{Fatal, RecoveredState, Stores},
-    model::{ManagerId, Member, PeerInfo, Suspended, Timestamp, Token, Versions},
+    model::{ManagerId, Member, PeerInfo, Timestamp, Token, Versions},
     node::{NodeError, RecoveryError, access::identity, base::BLOBS, ports::Ports},
     security::{
         ADMIN_TOKEN_FILE, ApiToken, Keyring,
@@ -171,10 +171,7 @@ impl Restore {
         let id = self
             .state
             .restore_at(now, cluster_id.clone(), members, self.keep_running);
-        // Agents need the engines, so those are suspended only if the original's managers were not checked.
-        let suspended = Suspended::ALL.into_iter();
-        self.state
-            .suspend_at_restore(suspended.filter(|one| self.force || *one != Suspended::Engines));
+        self.state.suspend_at_restore();
         let member = Member {
             incarnation: rand::random(),
             info: self.info.clone(),
