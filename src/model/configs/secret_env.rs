@@ -25,6 +25,14 @@ pub struct SecretVariable {
 }
 
 impl SecretVariable {
+    /// The same limit as for a value in a spec.
+    pub const MAX_VALUE_BYTES: usize = 8 << 10;
+
+    /// Whether a text is a valid value.
+    pub fn can_hold(value: &str) -> bool {
+        (1..=Self::MAX_VALUE_BYTES).contains(&value.len()) && !value.contains('\0')
+    }
+
     pub fn new(secret: Name, value: &str) -> Self {
         let mut digest = Digest::default();
         digest.update(format!("{secret}\0{value}").as_bytes());

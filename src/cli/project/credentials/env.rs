@@ -20,9 +20,6 @@ use crate::{
 /// The command line reads these from a spec.
 const PUBLIC: [&str; 2] = ["PORT", "QUORATE_INPUT_PREFIX"];
 
-/// A spec allows no longer value.
-const MAX_VALUE_BYTES: usize = 8 << 10;
-
 /// A shorter value of a file is not looked for inside other values.
 const MIN_PART_BYTES: usize = 4;
 
@@ -50,7 +47,7 @@ impl SecretEnv {
     pub fn new(mut values: Pairs) -> Self {
         // An invalid value stays in the spec, whose validation names it.
         values.retain(|name, value| {
-            let is_valid = (1..=MAX_VALUE_BYTES).contains(&value.len()) && !value.contains('\0');
+            let is_valid = SecretVariable::can_hold(value);
             is_valid && !PUBLIC.contains(&name.as_str()) && SecretVariable::parse(value).is_none()
         });
         Self {

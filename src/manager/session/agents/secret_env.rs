@@ -32,7 +32,11 @@ fn fill(spec: &mut AgentSpec, secret: &Name, mut values: BTreeMap<String, String
     let mut is_complete = true;
     for (variable, text) in &mut spec.env {
         if SecretVariable::parse(text).is_some_and(|one| one.secret == *secret) {
-            match values.remove(variable) {
+            // The spec was validated without its values, and must still fit into a frame of the runner's session.
+            match values
+                .remove(variable)
+                .filter(|value| SecretVariable::can_hold(value))
+            {
                 Some(value) => *text = value,
                 None => is_complete = false,
             }
@@ -67,8 +71,10 @@ mod tests {
         assert_eq!(json!(spec.env), json!({"A": "one", "B": "plain"}));
         assert_eq!(spec.inputs().count(), 0);
 
-        let mut spec = stored;
-        fill(&mut spec, &secret, BTreeMap::new());
-        assert_eq!(spec.inputs().count(), 1);
+        for (variable, value) in [("B", "one".into()), ("A", "x".repeat(60_000)), ("A", "\0".into())] {
+            let mut spec = stored.clone();
+            fill(&mut spec, &secret, [(variable.into(), value)].into());
+            assert_eq!(spec.inputs().count(), 1);
+        }
     }
 }
