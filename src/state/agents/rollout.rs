@@ -234,6 +234,9 @@ impl State {
                     .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
                     let mut restored = self.without_taken_hosts(self.restored_spec(spec, &agent.spec));
+                    if self.is_v5() {
+                        restored = self.completed(agent, restored);
+                    }
                     // The failed update may be the one that made `sync` possible.
                     if restored.sync_obstacle().is_some() {
                         Arc::make_mut(&mut restored).sync = None;

@@ -79,7 +79,7 @@ impl State {
     }
 
     /// A spec with the settings that it inherits from the agent's current one.
-    fn completed(&self, known: &Agent, spec: Arc<AgentSpec>) -> Arc<AgentSpec> {
+    pub(super) fn completed(&self, known: &Agent, spec: Arc<AgentSpec>) -> Arc<AgentSpec> {
         let mut spec = with_files_of(&known.spec, spec);
         if self.is_v5() {
             Arc::make_mut(&mut spec).inherit_defaults(&known.spec);
