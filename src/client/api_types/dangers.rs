@@ -5,19 +5,6 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The label that names the repository or the directory that an agent was deployed from.
-pub const SOURCE_LABEL: &str = "quorate.source";
-
-/// The label with a [bottom-k sketch](https://en.wikipedia.org/wiki/MinHash) of a project's source code: the smallest hashes of its
-/// lines, in hexadecimal and ascending order. It recognises a project that has no repository in another directory.
-pub const FINGERPRINT_LABEL: &str = "quorate.fingerprint";
-
-/// The most hashes in a fingerprint.
-pub const FINGERPRINT_HASHES: usize = 24;
-
-/// The number of hexadecimal digits of each hash.
-pub const FINGERPRINT_DIGITS: usize = 6;
-
 /// A kind of dangerous change, named by the value of the `allow` parameter that permits it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]

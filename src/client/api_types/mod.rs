@@ -17,6 +17,7 @@ mod hub;
 mod keys;
 mod liveness;
 mod migrations;
+mod project;
 mod saves;
 
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,7 @@ pub use hub::*;
 pub use keys::*;
 pub use liveness::*;
 pub use migrations::*;
+pub use project::*;
 pub use saves::*;
 
 pub use crate::model::{BlobCounts, unknown_field};

@@ -16,9 +16,9 @@ use super::{
     unset::{DOCKERFILE_OPTION, FILE_OPTION, INTERPOLATE_OPTION, Unset},
 };
 use crate::{
+    client::types::other_source,
     model::{AgentSpec, HostInfo, LastDeploy, text::escaped},
     project::credentials::env::SecretEnv,
-    project::drafts::SOURCE_LABEL,
     terminal::error::CliError,
 };
 
@@ -335,9 +335,8 @@ impl Inputs {
                 "to keep them, repeat their flags once or put them in the file; to remove them, pass --reset, or --unset KEY for each",
             ));
         };
-        let [old, new] = [current, next].map(|spec| spec.labels.get(SOURCE_LABEL));
         let stays_public = self.split(Some(current)).0.get("expose.auth") == Some(&json!("none"));
-        if let Some(source) = old.filter(|_| stays_public && new.is_some() && old != new) {
+        if let Some(source) = other_source(current, next).filter(|_| stays_public) {
             return Err(CliError::usage(
                 format!(
                     "agent {name} was made public for another project, {}",
