@@ -1,6 +1,6 @@
 //! Deploys that change a file which the replica has changed too.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use super::{Project, deploy};
 use crate::stage::Stage;
@@ -29,8 +29,6 @@ async fn read(stage: &Stage, names: &str) -> String {
 
 /// Empties some of the replica's files after its start, and waits for the save.
 async fn empty(stage: &Stage, names: &str) {
-    // File times have whole seconds.
-    tokio::time::sleep(Duration::from_secs(1)).await;
     stage
         .ok(&format!("agent exec shop -- truncate -s 0 {names}"))
         .await;
@@ -80,12 +78,18 @@ async fn a_conflict_fails_the_deploy_first_and_the_choice_is_remembered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn regenerated_files_do_not_stop_a_deploy_and_a_rollback_keeps_data() {
+async fn a_regenerated_file_needs_one_choice_and_a_rollback_keeps_data() {
     let stage = Stage::with_processes(&["a"]).await;
     let project = shop(&stage);
     for version in ["1", "2", "3"] {
         write_all(&project, "source asset package-lock.json orders", version);
-        deploy(&stage, "shop").await;
+        if version == "2" {
+            // The start may as well have edited the file, and would then never see the new version.
+            stage.fails("deploy shop", 4, "has changed too: asset").await;
+            deploy(&stage, "shop --prefer-bundle asset").await;
+        } else {
+            deploy(&stage, "shop").await;
+        }
         let found = read(&stage, "asset package-lock.json orders").await;
         assert_eq!(found, format!("built {version}\n{version}{version}"));
         empty(&stage, "package-lock.json").await;

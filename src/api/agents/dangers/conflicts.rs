@@ -6,7 +6,6 @@
 use std::{
     collections::BTreeMap,
     io::{self, Read},
-    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -25,15 +24,12 @@ use super::{
 use crate::{
     api_types::{Danger, DangerReport},
     model::{
-        AgentSpec, BundleId, ConflictSide, ReplicaId, Timestamp,
+        AgentSpec, BundleId, ConflictSide, ReplicaId,
         save::{DELETED_LINK, SAVED_CODE, SQLITE_HEADER, is_scratch},
         text::sanitize,
     },
     task::run_blocking,
 };
-
-/// A process without a readiness check counts as running at once, so this much of its run time counts as its start.
-const UNCHECKED_START_MILLIS: u64 = 5_000;
 
 /// Reports the conflicts of the first replica that has any.
 pub(super) async fn overwritten(change: &Change<'_>, allowed: &[Danger]) -> Option<DangerReport> {
@@ -49,11 +45,7 @@ pub(super) async fn overwritten(change: &Change<'_>, allowed: &[Danger]) -> Opti
         if replaces && allowed.contains(&Danger::DiscardData) {
             continue;
         }
-        let replica = Replica {
-            startup: startup(saves, id, current),
-            replaces,
-        };
-        let search = search(change, ids, id, replica, &mut deploy);
+        let search = search(change, ids, id, replaces, &mut deploy);
         let found = timeout_at(saves.deadline, search).await.ok().flatten();
         let name = format!("{}/{ordinal}", current.name);
         match found {
@@ -71,7 +63,7 @@ async fn search(
     change: &Change<'_>,
     (old, new): (BundleId, BundleId),
     id: ReplicaId,
-    replica: Replica,
+    replaces: bool,
     deploy: &mut Option<Arc<Deploy>>,
 ) -> Option<Vec<String>> {
     let Some(save) = change.saves.open(id.ordinal).await.ok()? else {
@@ -91,7 +83,7 @@ async fn search(
     }
     let deploy = deploy.clone()?;
     let conflicts = move || {
-        let all = written(listing.tree()).filter(|(path, entry)| deploy.conflicts(path, entry, &replica));
+        let all = written(listing.tree()).filter(|(path, entry)| deploy.conflicts(path, entry, replaces));
         let names = all.map(|(path, _)| sanitize(&path.to_string_lossy(), 200));
         names.take(NAMED_FILES + 1).collect()
     };
@@ -111,23 +103,6 @@ fn has_runner_of_0_4(saves: &Saves<'_>, id: ReplicaId) -> bool {
     let placed = saves.state.active(id).map(|placement| placement.container);
     let mut containers = saves.state.containers(None);
     containers.any(|one| placed.is_none_or(|id| id == one.id) && one.capabilities.runner.starts_with("0.4."))
-}
-
-/// The file times of what the running process wrote while it started. They are rounded down to seconds.
-fn startup(saves: &Saves<'_>, id: ReplicaId, spec: &AgentSpec) -> Range<Timestamp> {
-    let Some(Range { start, mut end }) = saves.startup(id) else {
-        return Range::default();
-    };
-    if spec.health.is_none() && !spec.must_listen() {
-        end.0 += UNCHECKED_START_MILLIS;
-    }
-    Timestamp(start.0 / 1000 * 1000)..end
-}
-
-struct Replica {
-    startup: Range<Timestamp>,
-    /// Whether its runner replaces the files that both sides have changed.
-    replaces: bool,
 }
 
 /// A file or a link of a bundle.
@@ -218,8 +193,8 @@ struct Deploy {
 }
 
 impl Deploy {
-    /// Whether the user must decide about a file that a replica has written.
-    fn conflicts(&self, path: &Path, entry: &Entry, replica: &Replica) -> bool {
+    /// Whether the user must decide about a file that a replica has written. A runner of 0.4.0 `replaces` such files.
+    fn conflicts(&self, path: &Path, entry: &Entry, replaces: bool) -> bool {
         let old = self.old.get(path);
         let new = self.new.get(path);
         let is_contested = old != new
@@ -229,15 +204,12 @@ impl Deploy {
             return false;
         }
         let side = self.spec.files_policy().and_then(|files| files.side_of(path));
-        if replica.replaces {
+        if replaces {
             return new.is_some() && side != Some(ConflictSide::Bundle);
         }
-        // If each start writes the file, the next one brings it up to date.
-        let is_regenerated = matches!(entry, Entry::File(file)
-            if replica.startup.contains(&Timestamp(file.modified.saturating_mul(1000))));
         // A deploy is first judged without the files of its release command.
         let may_return = new.is_none() && self.spec.is_released();
-        side.is_none() && old.is_some() && !is_regenerated && !may_return
+        side.is_none() && old.is_some() && !may_return
     }
 
     /// Whether a path belongs to an SQLite database or to `keep_files`.
@@ -347,22 +319,20 @@ mod tests {
             "bundles": {"code": "0".repeat(64), "writable": true, "kept_files": ["kept"]},
         });
         // The last two columns are for a current runner, and for one of 0.4.0.
-        for (path, old, new, own, mode, modified, expected) in [
-            ("changed", "1", "2", "9", 0o644, 20, [true, true]),
-            ("removed", "1", "", "9", 0o644, 20, [true, false]),
-            ("downloaded", "9", "2", "9", 0o644, 20, [true, true]),
-            ("before-the-start", "1", "2", "9", 0o644, 9, [true, true]),
-            ("created", "", "2", "9", 0o644, 20, [false, true]),
-            ("regenerated", "1", "2", "9", 0o644, 10, [false, true]),
-            ("ours/a", "1", "2", "9", 0o644, 20, [false, true]),
-            ("theirs/a", "1", "2", "9", 0o644, 20, [false, false]),
-            ("unchanged", "1", "1", "9", 0o644, 20, [false, false]),
-            ("identical", "1", "9", "9", 0o644, 20, [false, false]),
-            ("chmod", "1", "2", "1", 0o755, 20, [false, false]),
-            ("database", "#1", "#2", "9", 0o644, 20, [false, false]),
-            ("kept/a", "1", "2", "9", 0o644, 20, [false, false]),
-            ("package-lock.json", "1", "2", "9", 0o644, 20, [false, false]),
-            ("app.log", "1", "2", "9", 0o644, 20, [false, false]),
+        for (path, old, new, own, mode, expected) in [
+            ("changed", "1", "2", "9", 0o644, [true, true]),
+            ("removed", "1", "", "9", 0o644, [true, false]),
+            ("downloaded", "9", "2", "9", 0o644, [true, true]),
+            ("created", "", "2", "9", 0o644, [false, true]),
+            ("ours/a", "1", "2", "9", 0o644, [false, true]),
+            ("theirs/a", "1", "2", "9", 0o644, [false, false]),
+            ("unchanged", "1", "1", "9", 0o644, [false, false]),
+            ("identical", "1", "9", "9", 0o644, [false, false]),
+            ("chmod", "1", "2", "1", 0o755, [false, false]),
+            ("database", "#1", "#2", "9", 0o644, [false, false]),
+            ("kept/a", "1", "2", "9", 0o644, [false, false]),
+            ("package-lock.json", "1", "2", "9", 0o644, [false, false]),
+            ("app.log", "1", "2", "9", 0o644, [false, false]),
         ] {
             let deploy = Deploy {
                 old: bundled(path, old),
@@ -372,14 +342,11 @@ mod tests {
             let entry = Entry::File(File {
                 mode,
                 owner: (0, 0),
-                modified,
+                modified: 0,
                 size: own.len() as u64,
                 blocks: vec![block_id(own.as_bytes())],
             });
-            let found = [false, true].map(|replaces| {
-                let startup = Timestamp(10_000)..Timestamp(12_000);
-                deploy.conflicts(path.as_ref(), &entry, &Replica { startup, replaces })
-            });
+            let found = [false, true].map(|replaces| deploy.conflicts(path.as_ref(), &entry, replaces));
             assert_eq!(found, expected, "{path}");
         }
     }

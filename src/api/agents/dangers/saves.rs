@@ -223,7 +223,7 @@ impl<'a> Saves<'a> {
     }
 
     /// The time in which the running process started. A file that is older may have been written by a process that was ready.
-    pub(super) fn startup(&self, id: ReplicaId) -> Option<Range<Timestamp>> {
+    fn startup(&self, id: ReplicaId) -> Option<Range<Timestamp>> {
         let replica = self.agent.replica(id.ordinal)?;
         let placement = self.state.active(id)?;
         let began = if placement.restarts > 0 {
