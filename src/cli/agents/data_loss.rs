@@ -28,9 +28,13 @@ const PACKAGES: &str = "node_modules .venv venv .next __pycache__";
 /// The runner writes this marker once it has copied the code. A runner that makes no copy writes none.
 const IN_CODE: &str = r#"cd "$QUORATE_CODE_DIR" && [ -e ../code.boot-id ] || exit 0; exec find . "$@" -newer ../code.boot-id -print"#;
 
-/// The engine creates this marker with the container. The files of an image and of the project are older. In a working
-/// directory of `/` only databases count, because the runner and the system write there too.
-const IN_WORKING_DIR: &str = r#"[ -e /.dockerenv ] || exit 2; [ "$(pwd -P)" != / ] || set -- "$@" "(" -name "*.db" -o -name "*.sqlite*" ")"; exec find "$(pwd -P)" -xdev "$@" -newer /.dockerenv -print"#;
+/// The system and the entry points of base images write to these at each start.
+const SYSTEM_DIRS: &str = "/.quorate /proc /sys /dev /etc /run /tmp /bin /sbin /lib /usr/bin /usr/sbin /usr/lib /usr/local/bin /usr/local/lib /var/cache /var/lock /var/log /var/run /var/tmp /var/lib/apt /var/lib/dpkg";
+
+/// The engine creates this marker with the container. The files of an image and of the project are older.
+const IN_IMAGE: &str = r#"[ -e /.dockerenv ] || exit 2; exec find / -xdev "$@" -newer /.dockerenv -print"#;
+/// The same without the places that `files.image` keeps.
+const OUTSIDE_WORKDIR: &str = r#"[ -e /.dockerenv ] || exit 2; for kept in "$(pwd -P)" "$(cat /.quorate/workdir)" "$HOME"; do [ "${kept:-/}" = / ] || set -- -path "${kept%/}" -prune -o "$@"; done; exec find / -xdev "$@" -newer /.dockerenv -print"#;
 const IN_PATHS: &str = r#"[ -e /.dockerenv ] || exit 2; exec find "$@" -newer /.dockerenv -print"#;
 
 /// What replaces an agent's processes.
@@ -95,7 +99,7 @@ impl Search {
     }
 
     /// The searches of a container that is replaced.
-    fn of_container(current: &AgentSpec, copied_files: &[String]) -> Vec<Self> {
+    fn of_container(current: &AgentSpec, next: Option<&AgentSpec>, copied_files: &[String]) -> Vec<Self> {
         let mut copies = Vec::new();
         let mut others = Vec::new();
         for one in current.mounts() {
@@ -114,16 +118,34 @@ impl Search {
             let remedy = "download them with `quorate agent exec`, and mount a named volume";
             all.push(Self::new(IN_PATHS, &copies, Mount::DISPOSABLE, &others, remedy));
         }
-        let keeps_workdir = current.keeps_image_changes() && current.working_dir.as_deref() != Some("/");
-        if current.image_upload.is_some() && !keeps_workdir {
-            let remedy = if current.keeps_image_changes() {
-                others.extend(["/root", "/home"]);
-                "download them with `quorate agent exec`, and give the Dockerfile a `WORKDIR` for them"
+        if current.image_upload.is_some() {
+            let (script, remedy) = if current.keeps_image_changes() {
+                (
+                    OUTSIDE_WORKDIR,
+                    "download them with `quorate agent exec`, and give the Dockerfile a `WORKDIR` or a `VOLUME` for them (list disposable ones in `files.exclude`)",
+                )
             } else {
-                "download them with `quorate agent exec`, and add them to the project; --set files.image=true keeps later ones"
+                (
+                    IN_IMAGE,
+                    "download them with `quorate agent exec`, and add them to the project; --set files.image=true keeps later ones",
+                )
             };
-            let mounted = [others, copies].concat();
-            all.push(Self::new(IN_WORKING_DIR, &[], PACKAGES, &mounted, remedy));
+            let mut ignored = [others, copies].concat();
+            ignored.extend(SYSTEM_DIRS.split(' '));
+            let mut names = format!("{PACKAGES} .cache .npm");
+            let excluded = next
+                .unwrap_or(current)
+                .files
+                .iter()
+                .flat_map(|files| &files.exclude);
+            for pattern in excluded.map(|one| one.trim_end_matches('/')) {
+                if pattern.starts_with('/') {
+                    ignored.push(pattern);
+                } else if !pattern.contains(['/', ' ', '!']) {
+                    names = format!("{names} {pattern}");
+                }
+            }
+            all.push(Self::new(script, &[], &names, &ignored, remedy));
         }
         all
     }
@@ -197,7 +219,7 @@ pub(super) async fn check(
             ("update", Some(next), Vec::new())
         }
         Replacement::Update { next, copied_files } => {
-            ("update", next, Search::of_container(current, copied_files))
+            ("update", next, Search::of_container(current, next, copied_files))
         }
     };
     searches.extend(Search::of_code(client, current, next).await?);

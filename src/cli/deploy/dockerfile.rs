@@ -109,6 +109,7 @@ impl Plan {
         if let Some(release) = &mut release {
             config.assign(&mut release.job)?;
             assign(&mut release.job);
+            release.entry_point = Some(config.entry_point());
             release.recall(client, Vec::from_iter(&mut self.drafts)).await?;
         }
         let drafts = Vec::from_iter(&self.drafts);

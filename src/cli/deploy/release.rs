@@ -14,7 +14,7 @@ use crate::{
     CliError,
     agents::{find, goal::Goal, job, wait},
     client::{AgentAction, Client, Condition, LogFilter, Page, types::AgentView},
-    model::{AgentKind, AgentSpec, BundleId, Labels, OutputSource, Timestamp, text::escaped},
+    model::{AgentSpec, BundleId, Labels, OutputSource, Timestamp, text::escaped},
     project::{
         blocking,
         bundles::{
@@ -24,7 +24,7 @@ use crate::{
         },
         drafts::{
             Draft, RELEASE_INPUT_LABEL,
-            release::{REPORT, Release, own_command, repeated_release},
+            release::{REPORT, Release, is_release_job, repeated_release},
         },
     },
 };
@@ -74,7 +74,10 @@ impl Release {
         };
         remove_job(client, &self.job, args).await?;
         let code = match output {
-            Output::Local => return self.repeat(drafts),
+            Output::Local => {
+                self.repeat(drafts);
+                return Ok(());
+            }
             Output::Nothing => None,
             Output::Bundle(code) => {
                 client
@@ -99,22 +102,13 @@ impl Release {
     }
 
     /// Makes each replica run the command once on its own files.
-    fn repeat(&self, drafts: Vec<&mut Draft>) -> Result<(), CliError> {
+    fn repeat(&self, drafts: Vec<&mut Draft>) {
         let is_kept = drafts
             .first()
-            .is_some_and(|draft| draft.spec.keeps_code() || !draft.spec.kept_files().is_empty());
+            .is_some_and(|draft| draft.spec.keeps_files() || !draft.spec.kept_files().is_empty());
         // A time stays in order when files move to another agent or cluster, which a generation does not.
         let now = Timestamp::from(SystemTime::now()).0 / 1000;
         for Draft { spec, .. } in drafts {
-            if own_command(spec).0.is_empty() {
-                return Err(CliError::local(
-                    format!(
-                        "the release command changed a database file that agent {} would not see, so no agent was changed",
-                        spec.name
-                    ),
-                    "use a database server, or run the command from the image's entry point and remove `release`",
-                ));
-            }
             let number = now.max(repeated_release(spec).unwrap_or(0).saturating_add(1));
             self.set_code(spec, None);
             self.set_repeated(spec, Some(number));
@@ -126,10 +120,9 @@ impl Release {
         } else {
             eprintln!(
                 "warning: each replica has its own copy of that database, so it runs the release command before it starts, and \
-                 loses the data when it is updated or moved; to keep the data, pass --keep-files, or use a `VOLUME` with a Dockerfile"
+                 loses the data when it is updated or moved; to keep the data, pass --keep-files"
             );
         }
-        Ok(())
     }
 
     /// Gives a spec the bundle with the job's files, or else the project's own.
@@ -192,9 +185,7 @@ async fn run_job(client: &Client, release: &Release, args: &DeployArgs) -> Resul
     let spec = &release.job;
     let name = &spec.name;
     let earlier = find(client, name).await?;
-    let is_ours = |job: &AgentView| {
-        job.spec.kind == AgentKind::Job && (job.spec.bundles.is_some() || job.spec.image_upload.is_some())
-    };
+    let is_ours = |job: &AgentView| is_release_job(&job.spec);
     let has_ended = |job: &AgentView| job.replicas.iter().all(|replica| replica.state.is_terminal());
     if let Some(job) = earlier.as_ref().filter(|job| !is_ours(job) || !has_ended(job)) {
         return Err(CliError::local(

@@ -89,3 +89,25 @@ async fn the_files_of_a_release_command_reach_every_replica_without_another_run(
     );
     assert_eq!(fs::read_to_string(runs).unwrap(), "ran\nran\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_command_neither_removes_another_job_nor_bundles_a_token() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let other = Project::new(&stage, "shop-release");
+    other.write("run.sh", "echo reported");
+    other.write("quorate.toml", "kind = 'job'");
+    deploy(&stage, "shop-release").await;
+
+    let project = Project::new(&stage, "shop");
+    project.write("run.sh", "exec sleep 1000");
+    let token = stage.cluster.bundle().join("admin.token");
+    project.write(
+        "quorate.toml",
+        &format!("release = 'cp {} config.js'", token.display()),
+    );
+    stage.fails("deploy shop", 1, "another agent has that name").await;
+    stage.ok("agent rm shop-release --yes --wait").await;
+    stage
+        .fails("deploy shop", 2, "output config.js contains a Quorate token")
+        .await;
+}

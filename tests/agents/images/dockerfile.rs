@@ -96,9 +96,9 @@ COPY page .
     fixture.serves(&token, "second").await;
 
     write("page", "third");
-    write("quorate.toml", "release = 'cp page site.db'");
+    write("quorate.toml", "release = 'false'");
     let said = deploy().await.unwrap_err();
-    assert!(said.contains("would not see"), "{said}");
+    assert!(said.contains("no agent was changed"), "{said}");
     fixture.serves(&token, "second").await;
     // The image of the failed release is unused now, but must stay in the cache of `docker build`.
     write("quorate.toml", "release = 'grep third page'");

@@ -145,3 +145,60 @@ async fn a_pool_keeps_a_container_that_dies_while_its_replica_stops() {
     docker(&["cp", &format!("{kept}:/app/order"), copy.to_str().unwrap()]).unwrap();
     assert_eq!(fs::read_to_string(copy).unwrap(), "last\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn a_kept_database_gets_the_release_command_and_outlasts_a_choice_for_the_image() {
+    let (project, fixture) = Project::start().await;
+    let (stage, name) = (&fixture.stage, &project.name);
+    let dockerfile = fs::read_to_string(project.dir.join("Dockerfile")).unwrap();
+    let dockerfile = dockerfile.replace("VOLUME /app/data", "COPY data data");
+    project.write("Dockerfile", &format!("{dockerfile}\nCMD [\"sleep\", \"1000\"]"));
+    project.write("data/a.db", "SQLite format 3\0 first\n");
+    project.write("data/prices", "1\n");
+    project.write("quorate.toml", "update = { settle_seconds = 1 }");
+    stage.ok(&format!("deploy {name}")).await;
+    for file in ["a.db", "prices"] {
+        let line = format!("agent exec -i {name} -- tee -a data/{file}");
+        assert!(stage.fed(&line, b"live\n").await.status.success());
+    }
+
+    // The laptop's database is migrated already, so the command changes nothing in the job.
+    project.write("data/a.db", "SQLite format 3\0 migrated\n");
+    project.write("data/prices", "2\n");
+    project.write(
+        "quorate.toml",
+        "update = { settle_seconds = 1 }\nrelease = 'grep -q migrated data/a.db || echo migrated >> data/a.db'",
+    );
+    stage.ok(&format!("deploy {name} --prefer-bundle data")).await;
+    let expected = "2\nSQLite format 3\0 first\nlive\nmigrated\n";
+    fixture.has(name, "cat data/prices data/a.db", expected).await;
+    let again = stage.ok(&format!("deploy {name} -o json")).await;
+    assert!(again.contains(r#""changed": false"#), "{again}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs Docker"]
+async fn an_update_does_not_delete_files_outside_the_workdir_unasked() {
+    let (project, fixture) = Project::start().await;
+    let (stage, name) = (&fixture.stage, &project.name);
+    let dockerfile = fs::read_to_string(project.dir.join("Dockerfile")).unwrap();
+    // The `find` of BusyBox compares whole seconds.
+    let program = "sleep 1; mkdir -p /uploads; for at in /app /app/data /etc /uploads; do echo 1 > $at/photo; done; \
+        echo written; exec sleep 1000";
+    let dockerfile = format!("{dockerfile}\nCMD [\"sh\", \"-c\", {program:?}]");
+    project.write("Dockerfile", &dockerfile);
+    project.write("quorate.toml", "update = { settle_seconds = 1 }");
+    stage.ok(&format!("deploy {name}")).await;
+    fixture.prints(name, "written").await;
+
+    project.write("Dockerfile", &format!("{dockerfile}\nENV BUILD=2"));
+    stage
+        .fails(&format!("deploy {name}"), 1, "has written: /uploads/photo\n")
+        .await;
+    project.write(
+        "quorate.toml",
+        "update = { settle_seconds = 1 }\nfiles = { exclude = ['/uploads'] }",
+    );
+    stage.ok(&format!("deploy {name}")).await;
+}

@@ -16,7 +16,9 @@ use crate::{
         MAX_BUNDLE_BYTES,
         digest::Digest,
         save::{DELETED_LINK, SAVED_CODE, SQLITE_HEADER},
+        text::escaped,
     },
+    project::credentials::scan,
     terminal::error::CliError,
 };
 
@@ -46,6 +48,18 @@ pub(crate) fn add(input: &Archive, save: &[u8]) -> Result<Output, CliError> {
     });
     if is_local {
         return Ok(Output::Local);
+    }
+    // The job has the agent's secrets, and may have written one to a file.
+    for (path, one) in &written {
+        if let Written::File { content, .. } = one
+            && let Ok(Some(found)) = scan::content(path, &content[..])
+        {
+            let file = format!(
+                "the release command's output {}",
+                escaped(&path.to_string_lossy())
+            );
+            return Err(found.refusal_of_output(&file));
+        }
     }
     let file = unnamed_file()?;
     let (blob, packed) = digest_file_during(&file, &Digest::default(), || pack(&input.file, written, &file));

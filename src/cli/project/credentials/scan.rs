@@ -71,6 +71,18 @@ pub(crate) struct Finding {
 impl Finding {
     /// The error for a file that cannot be left out. `ignore_file` is where the user can list it.
     pub fn refusal(self, file: &str, ignore_file: &str) -> CliError {
+        let remedy = format!(
+            "take it out of the file, and pass it as a secret (`quorate secret put`); or list the file in {ignore_file}"
+        );
+        self.error(file, &remedy)
+    }
+
+    /// The error for a file that a release command has written.
+    pub fn refusal_of_output(self, file: &str) -> CliError {
+        self.error(file, "write that file in the agent's start command instead")
+    }
+
+    fn error(self, file: &str, remedy: &str) -> CliError {
         let what = match self.kind {
             Kind::Token | Kind::Invitation => "a Quorate token",
             Kind::BackupKey => "an age secret key, such as a backup key",
@@ -78,10 +90,7 @@ impl Finding {
         };
         CliError::usage(
             format!("{file} contains {what}, which must not be uploaded"),
-            format!(
-                "take it out of the file, and pass it as a secret (`quorate secret put`); or list the file in {ignore_file}; no agent \
-                 was changed"
-            ),
+            format!("{remedy}; no agent was changed"),
         )
     }
 }

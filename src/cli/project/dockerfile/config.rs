@@ -8,8 +8,8 @@ use super::build::damaged;
 use crate::{
     archive::SavedImage,
     model::{
-        AgentKind, AgentSpec, BlobId, ContainerSpec, MAX_IMAGE_LAYERS, Mount, MountKind, Name, ProcessSignal,
-        UploadedImage, sha256_of, text::escaped,
+        AgentKind, AgentSpec, BlobId, ContainerSpec, EntryPoint, MAX_IMAGE_LAYERS, Mount, MountKind, Name,
+        ProcessSignal, UploadedImage, sha256_of, text::escaped,
     },
     project::drafts::Draft,
     terminal::error::CliError,
@@ -107,11 +107,18 @@ impl ImageConfig {
         }))
     }
 
+    pub(crate) fn entry_point(&self) -> EntryPoint {
+        let words = |key: &str| texts(&self.json["config"][key]).map(str::to_owned).collect();
+        EntryPoint {
+            entrypoint: words("Entrypoint"),
+            cmd: words("Cmd"),
+        }
+    }
+
     /// Gives a spec the image's name, working directory and stop signal.
     pub(crate) fn assign(&self, spec: &mut AgentSpec) -> Result<(), CliError> {
         let config = &self.json["config"];
-        let mut words = texts(&config["Entrypoint"]).chain(texts(&config["Cmd"]));
-        if spec.command.is_empty() && spec.args.is_empty() && words.next().is_none() {
+        if spec.command.is_empty() && self.entry_point().command(&spec.args).is_empty() {
             return Err(CliError::usage(
                 "the image has no `CMD` or `ENTRYPOINT`",
                 "add one to the Dockerfile, or give the agent a command; with `deploy`, pass --dockerfile and put it after `--`",

@@ -2,7 +2,7 @@
 
 use super::{Draft, command_line};
 use crate::{
-    model::{AgentKind, AgentSpec, DisconnectPolicy, FilesPolicy, RestartPolicy},
+    model::{AgentKind, AgentSpec, DisconnectPolicy, EntryPoint, FilesPolicy, RestartPolicy},
     project::credentials::env::SecretEnv,
     project::{bundles::pack::Archive, infer::commands::Command},
     terminal::error::CliError,
@@ -51,7 +51,14 @@ pub(crate) struct Release {
     /// The project's own bundle, if the job saves what it writes beside that code.
     pub input: Option<Archive>,
     pub secret_env: SecretEnv,
+    /// What an agent without a command runs, if the project has a Dockerfile.
+    pub entry_point: Option<EntryPoint>,
     line: String,
+}
+
+/// Whether an agent is the job of a release command, and not a user's agent with the same name.
+pub(crate) fn is_release_job(spec: &AgentSpec) -> bool {
+    spec.kind == AgentKind::Job && spec.args.get(1).is_some_and(|script| script.contains(REPORT))
 }
 
 /// An agent's program and arguments, without a repeated release command.
@@ -69,6 +76,12 @@ pub(crate) fn repeated_release(spec: &AgentSpec) -> Option<u64> {
     };
     let number = || script.lines().next()?.strip_prefix(NUMBER)?.parse().ok();
     (name == REPEAT).then(|| number().unwrap_or(0))
+}
+
+/// Without `words`, the spec runs its image's default command.
+fn set_command(spec: &mut AgentSpec, words: &[String]) {
+    spec.command = words.first().cloned().unwrap_or_default();
+    spec.args = words.iter().skip(1).cloned().collect();
 }
 
 /// Makes a spec run a shell script, with `name` as `$0` and the spec's own command as the arguments.
@@ -98,10 +111,11 @@ impl Release {
         let words = volumes.flat_map(|one| ["-o", "-path", one.target.trim_end_matches('/')]);
         let kept = shlex::try_join(words).unwrap_or_default() + " ";
         let files = command_line(first.spec.kept_files());
+        let keeps_code = first.spec.keeps_code() || first.spec.has_kept_image();
         let script = WATCH_DATABASES
             .replace(
                 "KEEPS_CODE",
-                &(first.spec.keeps_code() && !first.sets_variable("DATABASE_URL")).to_string(),
+                &(keeps_code && !first.sets_variable("DATABASE_URL")).to_string(),
             )
             .replace("KEPT", &kept);
         let (start, end) = script.rsplit_once("FILES").unwrap_or_default();
@@ -111,6 +125,7 @@ impl Release {
             job,
             input: None,
             secret_env: first.inputs.secret_env.clone(),
+            entry_point: None,
             line,
         }))
     }
@@ -129,10 +144,21 @@ impl Release {
     /// Makes each replica run the command once for the release with this number, or with `None` not at all.
     pub fn set_repeated(&self, spec: &mut AgentSpec, number: Option<u64>) {
         let Some(number) = number else {
+            if repeated_release(spec).is_none() {
+                return;
+            }
             let (program, args) = own_command(spec);
-            (spec.command, spec.args) = (program.clone(), args.to_vec());
+            let words = [std::slice::from_ref(program), args].concat();
+            let is_default = self
+                .entry_point
+                .as_ref()
+                .is_some_and(|one| one.command(&[]) == words);
+            set_command(spec, if is_default { &[] } else { &words });
             return;
         };
+        if let Some(entry_point) = self.entry_point.as_ref().filter(|_| spec.command.is_empty()) {
+            set_command(spec, &entry_point.command(&spec.args));
+        }
         // Without `files`, the database outlives the copy of the code only through a link into the state directory.
         let directory = if spec.keeps_files() || spec.kept_files().is_empty() {
             "${QUORATE_CODE_DIR:-.}"

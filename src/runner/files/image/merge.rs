@@ -8,6 +8,8 @@
 //! | written it      | its own                   | its own, unless the user chose not | its own    |
 //! | deleted it      | deleted                   | the image's                        | deleted    |
 //!
+//! An SQLite database that the replica has written always stays.
+//!
 //! No process of the replica may be running.
 
 use std::{
@@ -105,8 +107,9 @@ impl Merge<'_> {
                 }
             } else if is_tombstone(&at) {
                 unwanted.extend(next.is_none().then_some(at));
-            } else if !self.old.is_own_database(&saved.0, &inner)? && self.old.matches(&saved.0, &inner)?
-                || self.is_conflict(&inner) && self.prefers_image(place, &inner)
+            } else if !self.old.is_own_database(&saved.0, &inner)?
+                && (self.old.matches(&saved.0, &inner)?
+                    || self.is_conflict(&inner) && self.prefers_image(place, &inner))
             {
                 unwanted.push(at);
             }
