@@ -7,3 +7,4 @@ pub(super) mod listing;
 pub(super) mod names;
 pub(super) mod prefix;
 pub(super) mod removal;
+mod unset;

@@ -87,7 +87,12 @@ pub(super) fn list_entry(key: &str) -> Option<(&'static str, &str)> {
 /// A variable has one source, so a secret or a config that sets one is identified by it.
 fn id_of(entry: &Value) -> &str {
     let id = entry["env"].as_str().or(entry["name"].as_str());
-    id.or(entry.as_str()).unwrap_or_default()
+    short_id(id.or(entry.as_str()).unwrap_or_default())
+}
+
+/// The managers store the address pattern `billing` as `agent:billing`, and both must name the same entry.
+pub(super) fn short_id(id: &str) -> &str {
+    id.strip_prefix("agent:").unwrap_or(id)
 }
 
 /// The environment variable that a setting provides.

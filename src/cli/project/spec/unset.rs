@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use clap::Args;
 use serde_json::{Value, json};
 
-use super::settings::{self, Settings, is_within, list_entry, nested, variable};
+use super::settings::{self, Settings, is_within, list_entry, nested, short_id, variable};
 use crate::{
     model::{AgentSpec, text::escaped, unknown_field},
     prefix::Prefix,
@@ -44,16 +43,12 @@ pub(crate) fn file_options(file: Option<&Path>, interpolates: bool) -> BTreeMap<
 }
 
 /// The overrides that a deployment drops.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Default)]
 pub struct Unset {
-    /// Drop a setting that an earlier flag or update gave the agent, such as `schedule`, `env.MODE` or `secrets.NAME`, so
-    /// that the file or the default applies again (repeatable)
-    #[arg(id = "unset", long = "unset", value_name = "KEY", value_parser = key, help_heading = "Earlier flags")]
+    /// The arguments of `--unset`.
     pub keys: Vec<String>,
-    /// Drop all settings that earlier flags and updates gave the agent
-    #[arg(long, help_heading = "Earlier flags")]
+    /// Whether all are dropped.
     pub reset: bool,
-    #[arg(skip)]
     pub(crate) prefix: Prefix,
 }
 
@@ -81,8 +76,12 @@ impl Unset {
     fn names(&self, asked: &str, key: &str, value: &Value) -> bool {
         if let Some((list, entry)) = list_entry(asked) {
             let rules = [Prefix::name, Prefix::topic, Prefix::address_pattern];
-            let is_it =
-                |text: &str| text == entry || rules.iter().any(|rule| rule(&self.prefix, entry) == text);
+            let is_it = |text: &str| {
+                text == short_id(entry)
+                    || rules
+                        .iter()
+                        .any(|rule| short_id(&rule(&self.prefix, entry)) == text)
+            };
             return list_entry(key).is_some_and(|(own, id)| {
                 own == list && (is_it(id) || value["name"].as_str().is_some_and(is_it))
             });
