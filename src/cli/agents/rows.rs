@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 
 use crate::{
     CliError, Context,
-    client::types::{AgentView, DryRun, GenerationView, List, PlacementExplanation, ReplicaView},
+    client::types::{
+        AgentView, DryRun, FINGERPRINT_LABEL, GenerationView, List, PlacementExplanation, ReplicaView,
+    },
     gateway,
-    model::{AgentState, Bundles, RolloutState},
+    model::{AgentSpec, AgentState, Bundles, RolloutState},
     output::{Output, Row, age, moment, or_dash, print_lines, word},
 };
 
@@ -132,14 +134,21 @@ impl Row for PlacementExplanation {
 }
 
 /// The fields that differ between two specs. An unset field may be absent from either.
-fn changed_fields(old: &Value, new: &Value) -> String {
+fn changed_fields(old: &AgentSpec, new: &AgentSpec) -> String {
+    let [old, new] = &[old, new].map(|spec| {
+        let mut spec = json!(spec);
+        // These change with every deployment.
+        spec["last_deploy"] = Value::Null;
+        spec["labels"][FINGERPRINT_LABEL] = Value::Null;
+        spec
+    });
     let fields = [old, new]
         .into_iter()
         .filter_map(Value::as_object)
         .flat_map(|spec| spec.keys());
     let changed: BTreeSet<_> = fields
         .map(String::as_str)
-        .filter(|field| old[field] != new[field] && *field != "last_deploy")
+        .filter(|field| old[field] != new[field])
         .collect();
     Vec::from_iter(changed).join(", ")
 }
@@ -152,7 +161,7 @@ impl Row for (&GenerationView, Option<&GenerationView>) {
 
     fn cells(&self, _: bool) -> Vec<String> {
         let (one, before) = self;
-        let changed = before.map(|before| changed_fields(&json!(before.spec), &json!(one.spec)));
+        let changed = before.map(|before| changed_fields(&before.spec, &one.spec));
         let replaced = one.until.map(|until| format!("{} ago", age(until)));
         vec![
             one.generation.to_string(),
@@ -341,8 +350,11 @@ mod tests {
 
     #[test]
     fn the_history_names_removed_fields_too() {
-        let old = json!({"name": "web", "image": "app", "expose": {}});
-        let new = json!({"name": "web", "keyed": true});
+        let [old, new] = [
+            json!({"name": "web", "image": "app", "expose": {}, "labels": {FINGERPRINT_LABEL: "a"}}),
+            json!({"name": "web", "keyed": true, "labels": {FINGERPRINT_LABEL: "b"}}),
+        ]
+        .map(|spec| serde_json::from_value(spec).unwrap());
         assert_eq!(changed_fields(&old, &new), "expose, image, keyed");
     }
 }
