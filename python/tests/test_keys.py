@@ -113,7 +113,8 @@ class Keys(unittest.TestCase):
         self.assertEqual((self.arrivals(), state(self.key("slow"))["log"]), (["slow"], [["done", 1, 1]]))
 
     def test_a_message_that_returns_while_its_handler_runs_is_not_handled_twice(self) -> None:
-        self.start()
+        # Without the default `retry`, a message returns at once.
+        self.start(mailbox={"max_attempts": 4})
         reply = self.pool.submit(do, self.key("a"), ["give_back"], ["wait", str(self.gate)], ["add", 1])
         until("the handler waits", self.arrivals)
         # The mailbox delivers the oldest message first, so the other one has returned by now.

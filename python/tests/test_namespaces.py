@@ -99,7 +99,7 @@ class WithCluster(unittest.TestCase):
             self.assertEqual(staging.purge_dead_letters(number, 12345), 1)
         (project := cluster.home / "project").mkdir()
         (project / "run.sh").write_text("exec sleep 1000\n")
-        deployed = staging.deploy(project, options=["--name", "web"], program=cluster.program)
+        deployed = staging.deploy(project, options=["--name", "web", "--reset"], program=cluster.program)
         self.assertEqual([one["name"] for one in deployed["agents"]], ["staging-web"])
         admin.revoke_token("staging-ci")
         admin.delete_namespace("staging")

@@ -4,13 +4,13 @@ use super::State;
 use crate::{
     command::{
         AgentCommand, Binding, ClusterCommand, Command, ContainerCommand, EngineCommand, IdempotencyKey,
-        LocateResult, Outcome, Precondition, Proposal, Rejection, Reply,
+        LocateResult, Outcome, Precondition, Proposal, Rejection, Reply, SecretCommand,
     },
     model::{
         AgentId, AgentSpec, AgentState, Capabilities, Container, ContainerId, ContainerState, Desired,
         EngineId, Generation, HealthStatus, HostInfo, IncarnationClaim, JoinBounds, JoinRole, JoinToken,
         JoinTokenId, Labels, ObservedContainer, ObservedState, PlacementId, ReplicaId, Resources, Revision,
-        Strategy, Timestamp, session::PlacementReport,
+        Sealed, Strategy, Timestamp, session::PlacementReport,
     },
 };
 
@@ -80,6 +80,26 @@ impl StateFixture {
 
     pub fn apply(&mut self, command: Command) -> Result {
         self.reply(None, command).result
+    }
+
+    /// Stores secrets with these names, sealed with the key of a new certificate authority.
+    pub fn put_secrets(&mut self, names: &[&str]) {
+        let fingerprint = [6; 32];
+        let version = self.state.authority().version;
+        self.apply(Command::Cluster(ClusterCommand::TrustCa { fingerprint, version }))
+            .unwrap();
+        for name in names {
+            let put = SecretCommand::Put {
+                name: name.parse().unwrap(),
+                sealed: Sealed {
+                    key: fingerprint,
+                    nonce: [0; 12],
+                    bytes: "value".into(),
+                },
+                condition: Precondition::Any,
+            };
+            self.apply(Command::Secret(put)).unwrap();
+        }
     }
 
     pub fn container_command(&mut self, command: ContainerCommand) -> Result {

@@ -50,7 +50,7 @@ fn example(id: &str) -> Option<Value> {
             json!({"messages": [{"to": "topic:shop.sold", "id": "order-17", "json": {"order": 17}}]})
         }
         "hub.request" => json!({"to": "shop-pricer", "text": "EUR?"}),
-        "hub.send" => json!({"to": "shop-worker", "id": "order-17", "json": {"order": 17}}),
+        "hub.send" => json!({"to": "shop-worker", "id": "ship-17", "json": {"order": 17}}),
         "keys.put" => json!({"state": {"balance": 100}}),
         "image_policy.set" => json!({"engines": ["local"], "max": 20, "allow": ["python:*"]}),
         "projects.move" => json!({"engine": "worker-2"}),

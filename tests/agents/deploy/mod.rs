@@ -250,7 +250,7 @@ async fn unusual_files_are_bundled_or_reported() {
         .await;
     stage.ok("init files").await;
     stage.fails("init files", 2, "already has quorate.toml").await;
-    let (_, said) = deploy(&stage, "files --no-wait").await;
+    let (_, said) = deploy(&stage, "files --no-wait --unset file").await;
     assert!(said.contains("left out possible credentials: .env;"), "{said}");
     prints(&stage, "files", "4 latin inside").await;
 

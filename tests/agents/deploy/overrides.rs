@@ -30,6 +30,8 @@ async fn a_bare_deploy_keeps_a_schedule_a_secret_and_the_values_of_an_update() {
     let mut after = (*spec().await).clone();
     assert_ne!(after.bundles, before.bundles);
     after.bundles.clone_from(&before.bundles);
+    // One label is the fingerprint of the code.
+    after.labels.clone_from(&before.labels);
     assert!(after.has_settings_of(&before), "{after:?}");
     assert_eq!(deploy(&stage, "invoices").await.0["changed"], false);
 
@@ -122,7 +124,9 @@ async fn a_private_agent_stays_private_through_deploys_and_rollbacks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_keeps_updates_and_fails_once_for_an_agent_without_a_record() {
     let stage = Stage::with_processes(&[]).await;
-    stage.deploy("web", "true", json!({"env": {"OLD": "1"}})).await;
+    let spec = json!({"name": "web", "command": "true", "env": {"OLD": "1"}});
+    let spec = serde_json::from_value(spec).unwrap();
+    stage.client.deploy_agent(&spec).await.unwrap();
     let file = stage.cluster.bundle().join("web.yaml");
     std::fs::write(file, "{name: web, command: sleep, args: ['1000']}").unwrap();
     for line in [

@@ -268,15 +268,13 @@ impl Submission {
         permission.send(client, request).await
     }
 
-    /// Fails if the managers would refuse the change as dangerous, or because it would interrupt a job.
+    /// Fails if the managers would refuse the change as dangerous.
     pub(crate) async fn judge(&self, client: &Client, permission: &Permission) -> Result<(), ClientError> {
         if self.current.is_none() || !self.is_change() {
             return Ok(());
         }
         match Box::pin(self.dry_run(client, permission)).await {
-            Err(error) if matches!(error.code(), Some("dangerous_change" | "busy")) || error.is_passing() => {
-                Err(error)
-            }
+            Err(error) if error.code() == Some("dangerous_change") || error.is_passing() => Err(error),
             // The managers judge first, so another rejection hides no danger. It may be about a bundle that is not uploaded yet.
             _ => Ok(()),
         }

@@ -65,7 +65,9 @@ impl Service {
     /// Saves, and starts in a new container of an image. Returns the files that the process finds.
     fn deploy(&mut self, files: &str) -> String {
         self.replica.save();
-        self.container = tempfile::tempdir().unwrap();
+        // The paths stay the same, because a save names directories after them.
+        fs::remove_dir_all(self.container.path()).unwrap();
+        fs::create_dir(self.container.path()).unwrap();
         fs::create_dir_all(self.path("app")).unwrap();
         for (_, path) in &self.mounts {
             fs::create_dir_all(self.path(path)).unwrap();

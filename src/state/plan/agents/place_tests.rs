@@ -365,7 +365,7 @@ fn all_that_keep_one_waiting_are_counted_in_the_order_of_the_filters() {
 
 #[test]
 fn new_agents_that_keep_files_wait_together_for_a_runner_that_can() {
-    let mut bench = StateFixture::default();
+    let mut bench = StateFixture::new();
     let connect = |bench: &mut StateFixture, id: u64, version: &str| {
         bench.enroll(id, &format!("c{id}"), None).unwrap();
         let mut command = bench.connecting(id, 1, None, Resources::default());

@@ -46,6 +46,7 @@ impl Cluster {
     /// A cluster whose policies allow everything, and a file with these fields.
     pub fn new(fields: &Value) -> Self {
         let mut fixture = StateFixture::new();
+        fixture.put_secrets(&["a", "b"]);
         let grants = ["image-user", "publish", "external", "host-paths", "privileges"];
         let images = json!({"engines": [], "max": 9, "allow": ["*"], "uploads": "allow", "grants": grants});
         for command in [

@@ -106,6 +106,7 @@ fn a_removal_stays_and_no_override_exposes_an_agent_again() {
 fn another_project_does_not_inherit_public_access() {
     let mut cluster = deployed(&json!({"labels": {"quorate.source": "site"}}), "--public");
     cluster.file["labels"]["quorate.source"] = json!("payroll");
+    cluster.edit_code();
     assert_fails(cluster.try_deploy(&[]), "made public for another project, site");
     cluster.deploy(&["--public"]);
     cluster.deploy(&[]);

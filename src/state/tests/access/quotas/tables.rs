@@ -95,6 +95,7 @@ const TABLES: &[(&str, Counts)] = &[
         Bounded("one in progress for each replica, and the oldest finished ones are dropped"),
     ),
     ("sent", Bounded("the oldest are dropped")),
+    ("sent-checksums", Bounded("one for each entry of `sent`")),
     (
         "discarded",
         Bounded("messages that were counted, and that the next entries dispose of"),

@@ -114,7 +114,7 @@ fn the_commands_for_slow_work_keep_their_encoding() {
         ("keys", update(json!({"expose": {"protocol": "keys"}}))),
         ("timeout", update(json!({"expose": {"timeout_seconds": 9}}))),
         ("drain", update(json!({"drain_seconds": 0}))),
-        ("retry", update(json!({"retry": {}}))),
+        ("retry", update(json!({"retry": {"message_seconds": 0}}))),
     ];
     stays("tests/golden/requests.txt", commands);
 }
