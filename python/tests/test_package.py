@@ -28,7 +28,9 @@ client: Client
 
 def probe(role: str, **fields: Any) -> dict[str, Any]:
     args = ("-B", str(PACKAGE / "tests/probe.py"), role)
-    return {"name": f"py-{role}", "command": sys.executable, "args": args, **fields}
+    # Agents of one deployment may reach each other.
+    labels = {"quorate.deployment": "py"}
+    return {"name": f"py-{role}", "command": sys.executable, "args": args, "labels": labels, **fields}
 
 
 def setUpModule() -> None:

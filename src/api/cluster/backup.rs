@@ -153,7 +153,7 @@ fn problem_of(records: &BackupRecords, destination: &BackupDestination) -> Optio
 pub(super) fn restore_check(state: &state::State) -> Option<Check> {
     let suspended = state.settings().suspended()?;
     Some(Check {
-        name: "restore".into(),
+        name: "settings".into(),
         healthy: true,
         warning: true,
         detail: format!("this cluster was restored, so these are suspended: {suspended}; {TO_RESUME}"),

@@ -45,7 +45,7 @@ async fn a_stop_survives_a_leader_change_and_resumes_exactly_its_agents() {
     stage.cluster.kill(leader);
     assert_ne!(stage.cluster.leader().await, leader);
     stage.fails("agent restart web", 4, "overspending").await;
-    let deploy = "agent deploy --name web --label team=x --wait -- exec sleep 1004";
+    let deploy = "agent deploy --name web --label team=x --unset file --wait -- exec sleep 1004";
     stage.fails(deploy, 1, "overspending").await;
     let listed = stage.ok("emergency list").await;
     assert!(

@@ -163,7 +163,8 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     }
     let mounts = "volumes: ['./uploads:/uploads', './src:/src', './settings:/settings']";
     describe(&format!("environment: [WORD=one], {mounts}"));
-    stage.ok(&apply).await;
+    // The second replica has a database of its own.
+    stage.ok(&format!("{apply} --discard-data")).await;
     stage
         .fails(&format!("agent scale {web} 2"), 4, "only one replica")
         .await;

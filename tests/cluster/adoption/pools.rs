@@ -48,9 +48,10 @@ async fn has(yard: &Yard, size: usize) {
         .await;
 }
 
-async fn deploy(yard: &Yard, replicas: usize) {
+async fn deploy(yard: &Yard, replicas: usize, keeps_files: bool) {
     let spec = json!({
         "name": "work", "command": SLEEP[0], "args": SLEEP[1..], "replicas": replicas, "resources": {"cpu_millis": 250},
+        "files": {"keep": keeps_files},
     });
     yard.client
         .deploy_agent(&serde_json::from_value(spec).unwrap())
@@ -82,7 +83,7 @@ async fn a_pool_grows_for_agents_and_shrinks_to_nothing_while_leaders_die() {
         json!({"image": yard.scratch(), "max": 12, "idle_seconds": 1, "resources": {"cpu_millis": 1000}});
     yard.client.create_pool(&spec(&yard, fields)).await.unwrap();
     for _ in 0..2 {
-        deploy(&yard, 4 * size).await;
+        deploy(&yard, 4 * size, true).await;
         let growing = until(&yard, "it grows", |pool| pool.size > 0).await;
         assert!(growing.reason.contains("more cannot be placed"), "{growing:?}");
         lose_leader(&mut yard).await;
@@ -126,7 +127,8 @@ async fn a_pool_says_what_it_lacks_replaces_what_dies_and_leaves_other_clusters_
     let (first, theirs) = (on_engine(&yard), on_engine(&other));
     assert!(yard.find(&theirs[0]).await.is_none());
 
-    deploy(&yard, 1).await;
+    // A dead container with kept files would be started again.
+    deploy(&yard, 1, false).await;
     all_run(&yard).await;
     docker(&["kill", &first[0]]).unwrap();
     yard.cluster

@@ -54,7 +54,7 @@ class Agents(ActionTest):
 
     def apply(self, page: Page, name: str) -> None:
         page.get_by_role("button", name="Apply").click()
-        self.submit_matching(page, "Apply", rf"quorate agent deploy -f {name}\.json --if-version \d+")
+        self.submit_matching(page, "Apply", rf"quorate agent deploy -f {name}\.json --reset --if-version \d+")
 
     def submit_matching(self, page: Page, button: str, pattern: str) -> None:
         command = page.get_by_role("dialog").locator(".command code")

@@ -105,7 +105,7 @@ class Limits(GatewayTest):
         spec = {"replicas": 2, "update": {"settle_seconds": 0}}
         self.deploy_echo("opening", **spec)
         never_ready = {"kind": "ready", "grace_seconds": 3600}
-        self.deploy_echo("opening", wait=False, health=never_ready, expose={"auth": "none"}, **spec)
+        self.deploy_echo("opening", wait=False, allow_dangers=("public",), health=never_ready, expose={"auth": "none"}, **spec)
         until("the old generation serves", lambda: self.call("/opening/", manager=2).status == 200)
         self.assertEqual(self.call("/opening/", token=None, manager=2, source="127.0.0.7").status, 503)
 

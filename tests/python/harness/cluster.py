@@ -118,7 +118,7 @@ class Cluster(dev.Cluster):
             file.write_text(self.create_token(role, role))
         return file.read_text().strip()
 
-    def deploy(self, name: str, *flags: str, wait: bool = True, **spec: Any) -> str:
+    def deploy(self, name: str, *flags: str, wait: bool = True, allow_dangers: tuple[str, ...] = (), **spec: Any) -> str:
         """Deploys or updates `quorate example-agent FLAGS`, unless the spec has another command, and returns its name."""
         defaults = {"command": "quorate", "args": ["example-agent", *flags], "update": {"settle_seconds": 0, "max_parallel": 3}}
         # A slow machine must not expire the lease of an exclusive agent.
@@ -126,7 +126,7 @@ class Cluster(dev.Cluster):
         if self.with_docker:
             # The pool's image has none of these programs.
             defaults["constraints"] = "!pool"
-        self.client.deploy({"name": name, **defaults, **spec}, wait=PATIENCE if wait else 0)
+        self.client.deploy({"name": name, **defaults, **spec}, wait=PATIENCE if wait else 0, allow=allow_dangers)
         return name
 
     def wait_for_container(self, name: str, state: str = "ready") -> None:

@@ -183,5 +183,6 @@ class Shop(CommandLineTest):
             "cluster", "snapshot", "restore", "backup", "--passphrase-file", "passphrase", "--config", "manager.toml", "--yes"
         )
         self.start_manager()
+        self.cli("cluster", "settings", "--unset", "restore.suspended")
         self.add(third)
         self.expect_visit(third, 7)
