@@ -170,7 +170,10 @@ class Agents(unittest.TestCase):
         client.deploy({**spec, "env": {"THINK_SECONDS": "1000"}, "stop_grace_seconds": 1})
         with client.logs("graph", follow=True) as lines:
             next(line for line in lines if line["text"] == "step 1: plan")
+        client.api("POST", "agents/graph/stop")
+        until("it has stopped", lambda: client.agent("graph")["state"] == "stopped")
         client.deploy({**spec, "env": {"THINK_SECONDS": "0"}, "stop_grace_seconds": 1})
+        client.api("POST", "agents/graph/start")
         self.assertEqual(next(iter(inbox)).payload["steps"], 10)
         self.assertIn("begins at `research` after 1 steps", printed("graph"))
 
@@ -238,8 +241,12 @@ class Operators(unittest.TestCase):
             return other.deploy(spec, wait=wait)
 
     def test_a_deployment_fails_if_its_spec_is_replaced_before_the_first_read(self) -> None:
+        def replace(spec: Any) -> None:
+            until("the job has ended", lambda: client.agent(spec["name"])["state"] == "stopped")
+            client.deploy({**spec, "args": ["other"]})
+
         with self.assertRaisesRegex(quorate.RolloutFailed, "updated again"):
-            self.deploy_with_interference("py-overtaken", "GET", lambda spec: client.deploy({**spec, "args": ["other"]}))
+            self.deploy_with_interference("py-overtaken", "GET", replace)
 
     def test_a_deployment_fails_if_its_agent_is_removed(self) -> None:
         def remove(spec: Any) -> None:
@@ -249,7 +256,10 @@ class Operators(unittest.TestCase):
         self.assertRaisesRegex(quorate.RolloutFailed, "removed", self.deploy_with_interference, "py-gone", "GET", remove)
 
     def test_a_deployment_replaces_an_agent_that_is_created_at_the_same_time(self) -> None:
-        agent = self.deploy_with_interference("py-race", "POST", lambda spec: client.deploy({**spec, "args": ["other"]}), 0)
+        def create(spec: Any) -> None:
+            client.deploy({**spec, "args": ["other"]}, wait=PATIENCE)
+
+        agent = self.deploy_with_interference("py-race", "POST", create, 0)
         self.assertEqual(agent["spec"]["args"], [])
 
     def test_an_accepted_deployment_is_never_reported_as_unavailable(self) -> None:

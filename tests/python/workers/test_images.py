@@ -5,6 +5,7 @@ import secrets
 import shutil
 import socket
 import subprocess
+import time
 from contextlib import suppress
 
 from harness import TOOLS, docker, until
@@ -141,6 +142,8 @@ class Registries(ImageTest):
         self.assertIn("could look up the tag", refused.stderr)
         self.assertIn(self.digest(), new)
         self.assertEqual(len(self.marks()), 1)
+        # The leader looks at the pools once a second, and leaves the tag of one that it never saw to its next full sweep.
+        time.sleep(2)
         self.remove_agent()
         docker("inspect", old, new, self.tag)
 

@@ -99,7 +99,8 @@ export function remove({ name, desired }) {
       danger: true,
       confirm: name,
       title: `Delete ${name}`,
-      description: "Stops the agent, and deletes its history, checkpoints and kept files. Its waiting messages become dead letters.",
+      description:
+        "Stops the agent, and deletes its history, checkpoints and kept files. Its waiting messages become dead letters.",
       command: () => ["agent", "rm", name],
       request: () => ({ method: "DELETE", path: path`/agents/${name}` }),
       done() {
