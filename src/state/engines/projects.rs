@@ -237,7 +237,8 @@ impl State {
         }
     }
 
-    pub(crate) fn check_replica_count(&self, spec: &AgentSpec) -> Result<(), Rejection> {
+    /// Rejects several replicas of an agent that can have only one.
+    pub fn check_replica_count(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let why = self.single_replica_reason(spec).filter(|_| spec.replicas > 1);
         why.map_or(Ok(()), |why| Err(Rejection::Busy(why.into())))
     }

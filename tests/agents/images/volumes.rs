@@ -166,16 +166,10 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     // The second replica has a database of its own.
     stage.ok(&format!("{apply} --discard-data")).await;
     stage
-        .fails(
-            &format!("agent scale {web} 2 --separate-files"),
-            4,
-            "only one replica",
-        )
+        .fails(&format!("agent scale {web} 2"), 4, "only one replica")
         .await;
     describe(&format!("environment: [WORD=one], scale: 2, {mounts}"));
-    stage
-        .fails(&format!("{apply} --separate-files"), 4, "only one replica")
-        .await;
+    stage.fails(&apply, 4, "only one replica").await;
 
     let exec = async |line: &str| stage.ok(&format!("agent exec {web} -- {line}")).await;
     for target in ["/uploads/list", "/src/made", "/src/a.log", "/settings"] {
@@ -191,8 +185,10 @@ async fn a_service_keeps_its_data_and_is_not_scaled_onto_it() {
     );
 
     describe(&format!("scale: 2, tmpfs: /app/data, {mounts}"));
-    stage.fails(&apply, 4, "has kept: a.db in volume").await;
-    stage.ok(&format!("{apply} --discard-data")).await;
+    stage.fails(&apply, 4, "a.db in volume").await;
+    stage
+        .ok(&format!("{apply} --discard-data --separate-files"))
+        .await;
     assert_eq!(exec("cat /uploads/list").await, "one\n");
 }
 

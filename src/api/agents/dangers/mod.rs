@@ -53,6 +53,10 @@ pub(super) async fn judge(
     let Some(next) = next.filter(|_| agent.desired != Desired::Removed) else {
         return Ok(());
     };
+    // No flag allows this, so the user must not be advised to discard data for it.
+    if next.replicas > agent.spec.replicas {
+        state.check_replica_count(&next)?;
+    }
     let change = Change {
         current: &agent.spec,
         next: &next,
