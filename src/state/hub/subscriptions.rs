@@ -92,7 +92,11 @@ impl State {
                 HubErrorKind::Invalid.because("the subscriptions of an inbox can only be set with `PUT`")
             );
         };
-        if let Some(topics) = add.iter().find(|topics| !self.may_subscribe(spec, topics)) {
+        // A program subscribes again at each start, which must not fail because a stranger has taken its prefix since.
+        let held = self.subscriptions_of(who);
+        let is_allowed =
+            |topics| self.may_subscribe(spec, topics) || spec.may_read(topics) && held.contains(topics);
+        if let Some(topics) = add.iter().find(|topics| !is_allowed(topics)) {
             let remedy = who.lost_reach(topics.as_str());
             let remedy = remedy
                 .as_deref()

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::fixture::*;
 use crate::{
-    command::AgentEdit,
+    command::{AgentEdit, HubOp},
     model::hub::HubErrorKind,
     tests::{access::fixture::spec_with, migration_fixture::changing, *},
 };
@@ -101,4 +101,20 @@ fn the_topics_of_a_prefix_do_not_connect_strangers() {
             expected
         );
     }
+}
+
+#[test]
+fn a_stranger_does_not_keep_an_agent_from_repeating_its_subscription() {
+    let mut bench = with_namesakes(json!({}), json!({}));
+    let subscribes = |bench: &mut StateFixture, topics: &str| {
+        let subscribe = HubOp::Subscribe {
+            add: patterns(&[topics]),
+            remove: Vec::new(),
+        };
+        bench.op(&bench.process(3, 1), subscribe).is_ok()
+    };
+    assert!(subscribes(&mut bench, "my.pages"));
+    bench.change_spec(4, |spec| spec.trust_prefix = Some(false));
+    assert!(subscribes(&mut bench, "my.pages"));
+    assert!(!subscribes(&mut bench, "my.payments"));
 }
