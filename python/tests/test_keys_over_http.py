@@ -131,7 +131,8 @@ class Fake(Contract, unittest.TestCase):
 
 def spec_of(name: str, **env: str) -> dict[str, Any]:
     env["PYTHONPATH"] = str(PACKAGE / "src")
-    return {"name": name, "command": sys.executable, "args": ["-B", str(KEYED_PROGRAM)], "env": env, **SPEC}
+    program = {"command": sys.executable, "args": ["-B", str(KEYED_PROGRAM)], "env": env}
+    return {"name": name, "allow": {"read": ["ct.>"]}, **program, **SPEC}
 
 
 class Real(Contract, unittest.TestCase):

@@ -38,7 +38,7 @@ async fn only_a_command_line_makes_a_private_agent_public() {
         &format!("{public}\nrelease = 'touch {}'", released.display()),
     );
     stage.fails("deploy hook --yes", 4, "pass --allow-public").await;
-    assert!(!on_terminal(&stage, "deploy hook", "y\n").await);
+    assert!(!on_terminal(&stage, "deploy hook", "y\n").await.0);
     assert!(!released.exists());
 
     let agents = format!(

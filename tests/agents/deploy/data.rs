@@ -67,7 +67,7 @@ async fn an_update_does_not_delete_a_database_unasked() {
             .fails(line, 1, "shop/1 has written: ./app.db, ./notes\n")
             .await;
     }
-    assert!(!on_terminal(&stage, "deploy shop --env A=1", "y\n").await);
+    assert!(!on_terminal(&stage, "deploy shop --env A=1", "y\n").await.0);
     assert_eq!(stage.running("shop").await.generation, 2);
     stage
         .ok("agent update shop --env A=1 --wait --discard-data")
@@ -330,4 +330,19 @@ async fn a_program_with_its_own_checkpoints_resumes_with_and_without_kept_files(
         agent("resume NAME --wait").await;
         assert_eq!(resumed().await, 500);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_question_of_a_removal_names_the_files_and_their_size() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let project = Project::new(&stage, "shop");
+    project.write("run.sh", "printf 12345 > orders.json; exec sleep 1000");
+    deploy(&stage, "shop --no-wait").await;
+    saved(&stage, "shop", 1, "orders.json").await;
+    let (is_removed, question) = on_terminal(&stage, "agent rm shop", "n\n").await;
+    assert!(
+        !is_removed && question.contains("orders.json (5 B)"),
+        "{question}"
+    );
+    stage.ok("agent exec shop -- test -s orders.json").await;
 }

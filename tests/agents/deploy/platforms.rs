@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
+    io::{Read, Write},
 };
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -11,8 +11,8 @@ use serde_json::json;
 use super::{Project, deploy, prints};
 use crate::stage::{Stage, epochs};
 
-/// Runs a command line on a terminal, on which `typed` is entered. Returns whether it succeeded.
-pub(super) async fn on_terminal(stage: &Stage, line: &str, typed: &str) -> bool {
+/// Runs a command line on a terminal, on which `typed` is entered. Returns whether it succeeded, and its standard error.
+pub(super) async fn on_terminal(stage: &Stage, line: &str, typed: &str) -> (bool, String) {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
     grantpt(&master).and_then(|()| unlockpt(&master)).unwrap();
     let path = ptsname(&master, Vec::new()).unwrap().into_string().unwrap();
@@ -21,7 +21,12 @@ pub(super) async fn on_terminal(stage: &Stage, line: &str, typed: &str) -> bool 
     let child = command.stdin(terminal()).stderr(terminal()).spawn().unwrap();
     let mut master = File::from(master);
     master.write_all(typed.as_bytes()).unwrap();
-    child.wait_with_output().await.unwrap().status.success()
+    let status = child.wait_with_output().await.unwrap().status;
+    // Reading ends with an error once the other side is closed.
+    drop(command);
+    let mut shown = Vec::new();
+    master.read_to_end(&mut shown).unwrap_err();
+    (status.success(), String::from_utf8_lossy(&shown).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]

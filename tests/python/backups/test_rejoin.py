@@ -72,7 +72,7 @@ class Rejoin(BackupTest):
         self.start_worker("runner-5")
 
         # The new cluster continues the backups, and leaves those of its predecessor alone.
-        self.quorate("cluster settings backups.keep=1")
+        self.quorate("cluster settings backups.keep=1 --unset restore.suspended")
         self.back_up()
         self.assertTrue(Path(saved["file"]).exists())
         self.assertEqual(self.inspect(place)["cluster_id"], self.get("cluster/status")["cluster_id"])

@@ -35,7 +35,7 @@ REFUSED = """
 
 # These query parameters cannot name an object, in any operation.
 NEUTRAL = """
-    consistency min_revision limit continue offset sort replica since tail previous lost minutes per_problem
+    consistency min_revision limit continue offset sort replica since tail previous lost minutes per_problem allow
 """
 
 WEBSOCKET = {
