@@ -63,7 +63,8 @@ COMMANDS: list[tuple[str, str]] = [
     ("agent scale waiting 2", ""),
     ("agent checkpoint ls paused", "7 B"),
     ("agent checkpoint get paused", "content"),
-    ("agent deploy --name mover --wait -- /bin/sleep 100000", ""),
+    # Its wait takes a default of the managers for another update, unless the spec has that setting too.
+    ("agent deploy --name mover --set files.keep=true --wait -- /bin/sleep 100000", ""),
     ("agent migrate mover", ""),
     ("migration ls", "mover"),
     ("agent rm mover", ""),

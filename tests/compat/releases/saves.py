@@ -29,11 +29,11 @@ class Version4(Features):
         self._numbers = itertools.count()
         self._words: dict[str, str] = {}
 
-    def _deploy(self, name: str, runner: str, **checkpoint: int) -> None:
+    def _deploy(self, name: str, runner: str, *flags: str, **checkpoint: int) -> None:
         spec = self._cluster.directory / f"{name}.json"
         fields = {"name": name, "command": "/bin/sleep", "args": ["100000"], "constraints": f"runner={runner}"}
         spec.write_text(json.dumps({**fields, "checkpoint": {"directory": True, **checkpoint}}))
-        self._cli("agent", "deploy", "-f", spec)
+        self._cli("agent", "deploy", "-f", spec, *flags)
         objects.wait_for_replicas(self._cluster, name, "running")
 
     def _shell(self, name: str, script: str) -> str:
@@ -128,7 +128,8 @@ class Version4(Features):
 
     def _add_archiver(self) -> None:
         self._cluster.add_runners([ARCHIVER], self._binary, ["agents.save_archives=true"])
-        self._deploy("whole", ARCHIVER, every_seconds=1)
+        # Kept files are never saved as archives.
+        self._deploy("whole", ARCHIVER, "--set", "files.keep=false", every_seconds=1)
         self._cli("container", "cordon", ARCHIVER)
 
     def _use_large_archive(self) -> None:
