@@ -52,8 +52,17 @@ use quorate_security as security;
 /// The longest path or link target, in bytes.
 pub const MAX_PATH_BYTES: usize = 1024;
 
-/// The permission bits that a directory in a volume keeps: also the setgid and sticky bits.
-pub const DIRECTORY_MODES: u32 = 0o3777;
+/// The bits of a mode that a save keeps: also the setuid, setgid and sticky bits.
+pub const PERMISSION_BITS: u32 = 0o7777;
+
+/// The limit on the extended attributes of one entry. ext4 allows 4 KiB.
+pub const MAX_ATTRIBUTE_BYTES: usize = 48 << 10;
+
+/// The start of the names of the extended attributes that a save keeps. The others need privileges, or name users by their numbers.
+pub const USER_ATTRIBUTES: &[u8] = b"user.";
+
+/// What precedes the name of an extended attribute in a pax header.
+const ATTRIBUTE_KEY: &[u8] = b"SCHILY.xattr.";
 
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
 const MAX_NAMES_BYTES: usize = 32 << 20;

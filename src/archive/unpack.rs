@@ -9,12 +9,15 @@ use std::{
     io::{self, BufRead, BufReader, Read},
     os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt, lchown, symlink},
     path::{Component, Path, PathBuf},
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use rustix::fs::{XattrFlags, lsetxattr};
 use tar::{Archive, Entry, EntryType, Header};
 
-use super::{ArchiveError, BUFFER_BYTES, Budget, DIRECTORY_MODES, link_stays_inside};
+use super::{
+    ATTRIBUTE_KEY, ArchiveError, BUFFER_BYTES, Budget, PERMISSION_BITS, USER_ATTRIBUTES, link_stays_inside,
+};
 use crate::model::{MAX_BUNDLE_BYTES, is_in_image, save::MAX_SAVE_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
@@ -28,13 +31,13 @@ const MAX_WINDOW_LOG: u32 = 25;
 pub enum Kind {
     /// A bundle. Everything is read-only for all users, and links must stay inside.
     Bundle,
-    /// A state directory. Files keep their permissions and modification times, and links may point anywhere.
+    /// A state directory. Entries keep their permissions, times and extended attributes, and links may point anywhere.
     StateDirectory {
         /// The user and group that get the files.
         owner: Option<(u32, u32)>,
     },
     /// As a state directory, but entries keep their owners, as far as this process may set them.
-    Volume,
+    Image,
 }
 
 /// Creates the directory `to` and unpacks an archive into it. After an error, the caller removes what was written.
@@ -165,39 +168,40 @@ fn copy_sparsely(size: u64, from: &mut impl Read, to: &File) -> io::Result<u64> 
     Ok(copied)
 }
 
-/// The permissions and the owner that an entry gets.
+/// The permissions, the owner and the modification time that an entry gets.
 #[derive(Clone, Copy)]
 struct Access {
     mode: u32,
     owner: Option<(u32, u32)>,
+    modified: Option<SystemTime>,
 }
 
 impl Kind {
     /// The access of a directory that has no entry in the archive.
     fn implied(self, mode: u32) -> Access {
-        match self {
-            Self::Bundle => Access {
-                mode: 0o555,
-                owner: None,
-            },
-            Self::StateDirectory { owner } => Access { mode, owner },
-            Self::Volume => Access { mode, owner: None },
+        let (mode, owner) = match self {
+            Self::Bundle => (0o555, None),
+            Self::StateDirectory { owner } => (mode, owner),
+            Self::Image => (mode, None),
+        };
+        Access {
+            mode,
+            owner,
+            modified: None,
         }
     }
 
     fn access(self, header: &Header) -> io::Result<Access> {
-        let (mode, is_dir) = (header.mode()?, header.entry_type().is_dir());
-        Ok(match self {
-            Self::Bundle if mode & 0o111 == 0 && !is_dir => Access {
-                mode: 0o444,
-                owner: None,
-            },
-            Self::Volume => Access {
-                mode: mode & if is_dir { DIRECTORY_MODES } else { 0o777 },
-                owner: Some((header.uid()? as u32, header.gid()? as u32)),
-            },
-            _ => self.implied(mode & 0o777),
-        })
+        let mode = header.mode()? & PERMISSION_BITS;
+        let mut access = self.implied(mode);
+        match self {
+            Self::Bundle if mode & 0o111 == 0 && !header.entry_type().is_dir() => access.mode = 0o444,
+            Self::Image => access.owner = Some((header.uid()? as u32, header.gid()? as u32)),
+            Self::Bundle | Self::StateDirectory { .. } => {}
+        }
+        let seconds = header.mtime().ok().filter(|_| self != Self::Bundle);
+        access.modified = seconds.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)));
+        Ok(access)
     }
 }
 
@@ -220,7 +224,7 @@ impl<'a> Target<'a> {
             kind,
             budget: match kind {
                 Kind::Bundle => Budget::new(MAX_BUNDLE_BYTES),
-                Kind::StateDirectory { .. } | Kind::Volume => Budget {
+                Kind::StateDirectory { .. } | Kind::Image => Budget {
                     is_save: true,
                     ..Budget::new(MAX_SAVE_BYTES)
                 },
@@ -237,7 +241,7 @@ impl<'a> Target<'a> {
         self.budget.add(&path, link.as_deref(), entry.size())?;
         let rules = match self.kind {
             // A program that starts as root may have given such files to the user that it changes to.
-            Kind::StateDirectory { owner: None } if is_in_image(&path) => Kind::Volume,
+            Kind::StateDirectory { owner: None } if is_in_image(&path) => Kind::Image,
             kind => kind,
         };
         let access = rules.access(entry.header()).map_err(ArchiveError::Malformed)?;
@@ -248,7 +252,10 @@ impl<'a> Target<'a> {
         }
         self.create_parents(&path)?;
         match (kind, link) {
-            (EntryType::Directory, _) => self.create_directory(path, access),
+            (EntryType::Directory, _) => {
+                self.create_directory(path.clone(), access)?;
+                self.set_attributes(&path, entry)
+            }
             (EntryType::Regular, _) => self.create_file(&path, access, entry),
             (EntryType::Link, Some(original)) => {
                 let linked = fs::hard_link(self.root.join(inside(&original)?), self.root.join(&path));
@@ -304,18 +311,40 @@ impl<'a> Target<'a> {
         if copied != entry.size() {
             return Err(ArchiveError::entry(path, "is truncated"));
         }
-        let modified = entry.header().mtime().ok().filter(|_| self.kind != Kind::Bundle);
-        if let Some(time) = modified.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)))
-        {
-            file.set_modified(time).map_err(ArchiveError::io(path))?;
-        }
+        self.set_attributes(path, entry)?;
         self.set_access(path, access)
     }
 
+    fn set_attributes(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> Result<(), ArchiveError> {
+        let records = entry.pax_extensions().map_err(ArchiveError::Malformed)?;
+        for record in records.into_iter().flatten().flatten() {
+            let name = record.key_bytes().strip_prefix(ATTRIBUTE_KEY);
+            if let Some(name) =
+                name.filter(|name| name.starts_with(USER_ATTRIBUTES) && self.kind != Kind::Bundle)
+            {
+                match lsetxattr(
+                    self.root.join(path),
+                    name,
+                    record.value_bytes(),
+                    XattrFlags::empty(),
+                ) {
+                    Err(rustix::io::Errno::NOTSUP) => {}
+                    set => set.map_err(ArchiveError::io(path))?,
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn set_access(&self, path: &Path, access: Access) -> Result<(), ArchiveError> {
-        let changed = fs::set_permissions(self.root.join(path), Permissions::from_mode(access.mode));
-        changed.map_err(ArchiveError::io(path))?;
-        self.set_owner(path, access)
+        let at = self.root.join(path);
+        if let Some(time) = access.modified {
+            let set = File::open(&at).and_then(|file| file.set_modified(time));
+            set.map_err(ArchiveError::io(path))?;
+        }
+        // A change of the owner clears the setuid and setgid bits.
+        self.set_owner(path, access)?;
+        fs::set_permissions(at, Permissions::from_mode(access.mode)).map_err(ArchiveError::io(path))
     }
 
     fn set_owner(&self, path: &Path, access: Access) -> Result<(), ArchiveError> {
@@ -325,7 +354,7 @@ impl<'a> Target<'a> {
         match lchown(self.root.join(path), Some(user), Some(group)) {
             // A runner that is not root shares its user with the program.
             Err(error)
-                if matches!(self.kind, Kind::Volume | Kind::StateDirectory { owner: None })
+                if matches!(self.kind, Kind::Image | Kind::StateDirectory { owner: None })
                     && error.kind() == io::ErrorKind::PermissionDenied =>
             {
                 Ok(())

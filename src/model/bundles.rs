@@ -1,6 +1,6 @@
 //! Bundles: immutable archives of an agent's code or dependencies, named by their SHA-256.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use utoipa::ToSchema;
@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use crate::{
     Blob, BlobId, BlobIdError, Revision, SpecError, Timestamp,
     agents::spec::validation::{bounded, line, rule},
+    digest::Digest,
     encoding::{named::named, schema::text_schema},
 };
 
@@ -19,6 +20,12 @@ pub const MAX_ARCHIVE_ENTRIES: usize = 200_000;
 
 /// How long a bundle that no generation uses is retained after its last upload request.
 pub const UNUSED_BUNDLE_RETENTION: Duration = Duration::from_secs(3600);
+
+/// The most entries of the code that are bundles of their own.
+pub const MAX_CODE_PARTS: usize = 32;
+
+/// The longest path of such an entry.
+pub const MAX_PART_PATH: usize = 200;
 
 const MAX_KEPT_FILES: usize = 32;
 
@@ -99,11 +106,23 @@ pub struct Bundles {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 32)]
     pub kept_files: Vec<String>,
+    /// Large files and `node_modules` directories of the code that are bundles of their own, by their paths, so that a deploy need
+    /// not transfer them again. Each has its entry at that path. It is added to `code` if that has the parent directory, and
+    /// nothing at the path. Needs `writable`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parts: BTreeMap<String, BundleId>,
 }
 
 named!(
     Bundles,
-    omit & ["dependencies", "git_commit", "writable", "released", "kept_files"]
+    omit & [
+        "dependencies",
+        "git_commit",
+        "writable",
+        "released",
+        "kept_files",
+        "parts"
+    ]
 );
 
 impl Bundles {
@@ -127,12 +146,38 @@ impl crate::AgentSpec {
     }
 
     pub(crate) fn check_kept_files(&self) -> Result<(), SpecError> {
+        self.check_code_parts()?;
         let paths = self.kept_files();
         bounded("bundles.kept_files", paths.len(), MAX_KEPT_FILES)?;
         paths.iter().try_for_each(|path| Bundles::check_kept_file(path))?;
         rule(
             paths.is_empty() || self.has_writable_code() && self.has_saves(),
             "kept files need writable code, and a state directory or `files`: keep both, or deploy with `keep_files = []`",
+        )
+    }
+
+    pub fn has_code_parts(&self) -> bool {
+        self.bundles
+            .as_ref()
+            .is_some_and(|bundles| !bundles.parts.is_empty())
+    }
+
+    fn check_code_parts(&self) -> Result<(), SpecError> {
+        let Some(bundles) = &self.bundles else {
+            return Ok(());
+        };
+        bounded("bundles.parts", bundles.parts.len(), MAX_CODE_PARTS)?;
+        for path in bundles.parts.keys() {
+            line("bundles.parts", path)?;
+            bounded("bundles.parts", path.len(), MAX_PART_PATH)?;
+            rule(
+                path.split('/').all(|name| !matches!(name, "" | "." | "..")),
+                "`bundles.parts` takes relative paths without `.` or `..`, such as `node_modules`",
+            )?;
+        }
+        rule(
+            bundles.parts.is_empty() || bundles.writable,
+            "`bundles.parts` needs `bundles.writable`",
         )
     }
 
@@ -143,9 +188,28 @@ impl crate::AgentSpec {
 }
 
 impl Bundles {
-    /// The ids of the code and, if there are any, the dependencies.
+    /// The ids of the code, its parts and the dependencies, each once.
     pub fn ids(&self) -> impl Iterator<Item = BundleId> + use<> {
-        [Some(self.code), self.dependencies].into_iter().flatten()
+        let mut all = Vec::from_iter([Some(self.code), self.dependencies].into_iter().flatten());
+        for id in self.parts.values() {
+            if !all.contains(id) {
+                all.push(*id);
+            }
+        }
+        all.into_iter()
+    }
+
+    /// Identifies the code with its parts. Without any, it is `code`.
+    pub fn whole_code(&self) -> BundleId {
+        if self.parts.is_empty() {
+            return self.code;
+        }
+        let mut digest = Digest::default();
+        digest.update(self.code.to_string().as_bytes());
+        for (path, id) in &self.parts {
+            digest.update(format!("\n{id} {path}").as_bytes());
+        }
+        BundleId(digest.finish().id)
     }
 }
 

@@ -83,6 +83,9 @@ bugs! {
     MappingMissed "mapping-missed":
         "a save ignores shared mappings: it lacks what a program wrote through them",
         shown by "a program with a writable mapping" under "the death of a machine";
+    StaleCacheTrusted "stale-cache-trusted":
+        "a replica that returns to a container uses its cached directory without comparing the save: it loses its writes elsewhere",
+        shown by "files" under "moves back and forth";
     StaleDeltaAccepted "stale-delta-accepted":
         "a save of an earlier epoch is accepted: it changes the files under the replica's next process",
         shown by "files" under "a paused manager, and the death of a machine";

@@ -242,6 +242,7 @@ impl Runner {
             state: facilities.state.clone(),
             spawner: facilities.spawner.clone(),
             separation: facilities.separation.clone(),
+            other_path: facilities.other_path.clone(),
             boot: about.boot,
             declared: config.capabilities.clone(),
             machine: config.machine.clone(),

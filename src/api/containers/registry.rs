@@ -80,7 +80,9 @@ impl Resource for Container {
             Arc::make_mut(drain).obstacle = None;
         }
         if let Some(host) = &mut view.assessment {
-            Arc::make_mut(host).set_aside = None;
+            let host = Arc::make_mut(host);
+            host.set_aside = None;
+            host.other_path = host.other_path.take().map(|_| "(hidden)".into());
         }
     }
 

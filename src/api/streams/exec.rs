@@ -32,8 +32,8 @@ use crate::{
         websocket::{self, WebSocket},
     },
     model::{
-        Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, PlacementId,
-        StreamService, TerminalSize,
+        Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, Placement,
+        PlacementId, StreamService, TerminalSize,
     },
     openapi::parameters::OfReplica,
     request::{
@@ -61,14 +61,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// Run a command alongside a replica
 ///
-/// The command runs as the replica's user and in its environment. This endpoint is a WebSocket.
+/// The command runs as the replica's user and in its environment. If the replica has crashed or finished, it runs in its kept files,
+/// which are then saved. This endpoint is a WebSocket.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/exec", tag = "agents",
     operation_id = "agents.exec", security(("token" = ["operator"])),
     params(("name" = Name, Path, description = "name or id"), OfReplica),
     responses(
         (status = 101, description = "The WebSocket is open"),
         (status = 404, description = "`not_found`: there is no such agent or replica"),
-        (status = 409, description = "`busy`: the replica has no process"),
+        (status = 409, description = "`busy`: the replica has neither a process nor files in a container"),
         (status = 426, description = "`upgrade_required`: the request is not a WebSocket upgrade"),
         (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
@@ -80,7 +81,10 @@ pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result
     let replica = replica_named(&view, &name, &params)?;
     let agent = resource::named::<Agent>(&view, &name)?;
     let object = format!("{}/{}", agent.spec.name, replica.id.ordinal);
-    let Some(placement) = replica.active.filter(|placement| !placement.is_terminal()) else {
+    // The runner of a replica that has crashed or finished still has its files.
+    let has_files =
+        |placement: &Placement| view.state.spec_of(placement).is_some_and(|spec| spec.has_saves());
+    let Some(placement) = replica.active.filter(|one| !one.is_terminal() || has_files(one)) else {
         return Err(Problem::new(
             Code::Busy,
             format!("`{object}` has no process: {}", replica.reason),

@@ -2,14 +2,15 @@
 //!
 //! The archive's size follows from the tree, and any part of it can be produced without reading the blocks before it. The size is
 //! stored with each save, so the layout must not change. Long names use the extension of
-//! [GNU tar](https://www.gnu.org/software/tar/manual/html_node/Standard.html).
+//! [GNU tar](https://www.gnu.org/software/tar/manual/html_node/Standard.html), and extended attributes a pax header. Each name of a hard link is
+//! a file of its own, so that any directory can be exported alone.
 
 use std::{collections::btree_map::Range, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 
 use tar::EntryType;
 
 use super::{BLOCK_BYTES, BlockId, Entry, HOLE, Template, Tree};
-use crate::{Attributes, DIRECTORY_MODES};
+use crate::{ATTRIBUTE_KEY, Attributes, PERMISSION_BITS};
 
 const RECORD_BYTES: usize = 512;
 pub(super) const TRAILER_BYTES: usize = 2 * RECORD_BYTES;
@@ -18,7 +19,7 @@ pub(super) const TRAILER_BYTES: usize = 2 * RECORD_BYTES;
 const NAME_BYTES: usize = 100;
 
 /// A part ends with the first block or header beyond this size.
-const PART_BYTES: usize = 2 << 20;
+pub(super) const PART_BYTES: usize = 2 << 20;
 
 /// The bytes that an entry with a path of this length takes in the archive.
 pub(super) fn archived_bytes(path: usize, entry: &Entry) -> u64 {
@@ -28,7 +29,25 @@ pub(super) fn archived_bytes(path: usize, entry: &Entry) -> u64 {
     let names: usize = long
         .map(|name| RECORD_BYTES + (name + 1).next_multiple_of(RECORD_BYTES))
         .sum();
-    (names + RECORD_BYTES) as u64 + entry.size().next_multiple_of(RECORD_BYTES as u64)
+    let attributes = match pax_records(entry).len() {
+        0 => 0,
+        bytes => RECORD_BYTES + bytes.next_multiple_of(RECORD_BYTES),
+    };
+    (names + attributes + RECORD_BYTES) as u64 + entry.size().next_multiple_of(RECORD_BYTES as u64)
+}
+
+/// An entry's extended attributes, as [pax records](https://pubs.opengroup.org/onlinepubs/9799919799/utilities/pax.html).
+fn pax_records(entry: &Entry) -> Vec<u8> {
+    let mut records = Vec::new();
+    for (name, value) in &entry.details().attributes {
+        let rest = [b" ", ATTRIBUTE_KEY, name, b"=", value, b"\n"].concat();
+        // A record starts with its length, which includes its own digits.
+        let digits = |number: usize| number.to_string().len();
+        let length = rest.len() + digits(rest.len() + digits(rest.len()));
+        records.extend(length.to_string().into_bytes());
+        records.extend(rest);
+    }
+    records
 }
 
 /// The consecutive parts of a tree's archive.
@@ -38,7 +57,7 @@ pub struct Export<'a> {
     /// The rest of the current file, and its size.
     blocks: &'a [BlockId],
     left: u64,
-    /// A save has no times for directories and links, so they get that of the newest file.
+    /// Saves before version 0.5 have no times for directories and links, which then get that of the newest file.
     newest: u64,
     has_ended: bool,
 }
@@ -68,6 +87,13 @@ impl<'a> Export<'a> {
     }
 
     fn push_headers(&self, part: &mut Template, path: &[u8], entry: &Entry) {
+        let records = pax_records(entry);
+        if !records.is_empty() {
+            let header = Attributes::of_bundle(false).header(EntryType::XHeader, records.len() as u64);
+            push_header(part, header, b"././@PaxHeader", b"");
+            part.push(&records);
+            pad(part);
+        }
         for (kind, name) in [
             (EntryType::GNULongName, path),
             (EntryType::GNULongLink, entry.target()),
@@ -83,16 +109,17 @@ impl<'a> Export<'a> {
                 pad(part);
             }
         }
-        let (kind, mode, modified) = match entry {
-            Entry::Directory { mode, .. } => (EntryType::Directory, *mode, self.newest),
-            Entry::File(file) => (EntryType::Regular, file.mode, file.modified),
-            Entry::Link { .. } => (EntryType::Symlink, 0o777, self.newest),
+        let (kind, mode) = match entry {
+            Entry::Directory { mode, .. } => (EntryType::Directory, *mode),
+            Entry::File(file) => (EntryType::Regular, file.mode),
+            Entry::Link { .. } => (EntryType::Symlink, 0o777),
         };
+        let modified = entry.modified().map_or(self.newest, |time| time.as_secs());
         let (mut header, (user, group)) = (
             Attributes { mode, modified }.header(kind, entry.size()),
             entry.owner(),
         );
-        header.set_mode(mode & if kind.is_dir() { DIRECTORY_MODES } else { 0o777 });
+        header.set_mode(mode & PERMISSION_BITS);
         header.set_uid(user.into());
         header.set_gid(group.into());
         push_header(part, header, path, entry.target());

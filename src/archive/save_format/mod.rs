@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! segment = header length u32 | BLAKE3 of the header | header | the blocks' bytes
-//! header  = postcard of the blocks' hashes, their sizes, and the changes
+//! header  = postcard of the blocks' hashes, their sizes, the changes, and the details of the changed entries
 //! ```
 //!
 //! A delta is one or more segments that follow those of the previous save. It refers only to blocks that it carries or that are in
@@ -25,7 +25,7 @@ pub use self::{
     fold::Fold,
     reader::{Catalog, Source, Template},
     segment::{Header, Layout},
-    tree::{BLOCK_BYTES, BlockId, Entry, File, HOLE, Owner, Totals, Tree, block_id, content_hash},
+    tree::{BLOCK_BYTES, BlockId, Details, Entry, File, HOLE, Owner, Totals, Tree, block_id, content_hash},
 };
 
 fn invalid(problem: &str) -> std::io::Error {

@@ -3,7 +3,9 @@
 use std::{collections::HashMap, io, ops::Range, pin::Pin, sync::Arc};
 
 use super::{
-    BlockId, HOLE, Header, Tree, block_id, invalid,
+    BlockId, HOLE, Header, Tree, block_id,
+    export::PART_BYTES,
+    invalid,
     segment::{PREFIX_BYTES, block_count},
 };
 use crate::{
@@ -35,6 +37,19 @@ pub struct Template {
 }
 
 impl Template {
+    /// The consecutive parts of a list of blocks, each with its size.
+    pub fn of_blocks(mut blocks: impl Iterator<Item = (BlockId, usize)>) -> impl Iterator<Item = Arc<Self>> {
+        std::iter::from_fn(move || {
+            let mut part = Self::default();
+            while part.len < PART_BYTES
+                && let Some((id, size)) = blocks.next()
+            {
+                part.push_block(id, size);
+            }
+            (part.len > 0).then(|| Arc::new(part))
+        })
+    }
+
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.literals.push((self.len, bytes.into()));
         self.len += bytes.len();

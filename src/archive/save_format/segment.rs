@@ -5,9 +5,9 @@ use std::{ffi::OsStr, io, mem, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BLOCK_BYTES, BlockId, Entry, File, Owner, Template, Tree, invalid};
+use super::{BLOCK_BYTES, BlockId, Details, Entry, File, Owner, Template, Tree, invalid};
 use crate::{
-    MAX_PATH_BYTES,
+    MAX_ATTRIBUTE_BYTES, MAX_PATH_BYTES,
     model::save::{MAX_SAVE_BYTES, MAX_SEGMENT_BYTES},
 };
 
@@ -61,6 +61,10 @@ pub struct Header {
     ids: Bytes,
     sizes: Vec<u16>,
     changes: Vec<Change>,
+    /// Each with the position of its change. The list is appended to the encoding of the other fields, where a release before 0.5
+    /// ignores it, so that such managers and runners can still read a save during an upgrade.
+    #[serde(skip)]
+    details: Vec<(u32, Details)>,
 }
 
 impl Header {
@@ -79,10 +83,11 @@ impl Header {
 
     /// The segment's bytes, with gaps for its blocks.
     pub fn template(&self) -> io::Result<Template> {
-        let (header, mut template) = (
-            postcard::to_stdvec(self).map_err(io::Error::other)?,
-            Template::default(),
-        );
+        let mut header = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        if !self.details.is_empty() {
+            header = postcard::to_extend(&self.details, header).map_err(io::Error::other)?;
+        }
+        let mut template = Template::default();
         template.push(&(header.len() as u32).to_le_bytes());
         template.push(blake3::hash(&header).as_bytes());
         template.push(&header);
@@ -96,13 +101,20 @@ impl Header {
             .split_at_checked(PREFIX_BYTES)
             .filter(|(prefix, header)| blake3::hash(header) == prefix[4..]);
         let (_, header) = parts.ok_or_else(|| invalid("a header fails its checksum"))?;
-        postcard::from_bytes(header).map_err(|_| invalid("a header cannot be decoded"))
+        let undecodable = |_| invalid("a header cannot be decoded");
+        let (mut decoded, rest) = postcard::take_from_bytes::<Self>(header).map_err(undecodable)?;
+        if !rest.is_empty() {
+            decoded.details = postcard::from_bytes(rest).map_err(undecodable)?;
+        }
+        Ok(decoded)
     }
 
     pub(super) fn replay(self, tree: &mut Tree) -> io::Result<()> {
-        for change in self.changes {
+        let mut details = self.details.into_iter().peekable();
+        for (at, change) in (0..).zip(self.changes) {
+            let own = details.next_if(|(position, _)| *position == at);
             change
-                .apply(tree)
+                .apply(tree, own.map(|(_, own)| own).unwrap_or_default())
                 .ok_or_else(|| invalid("a change does not fit its tree"))?;
             if !tree.totals().fit_during_change() {
                 return Err(invalid("it exceeds the limits"));
@@ -113,15 +125,20 @@ impl Header {
 }
 
 impl Change {
-    fn apply(self, tree: &mut Tree) -> Option<()> {
+    fn apply(self, tree: &mut Tree, details: Details) -> Option<()> {
+        (details.attribute_bytes() <= MAX_ATTRIBUTE_BYTES).then_some(())?;
         let owner = Owner::default();
         let (path, entry) = match self {
             Self::Owner { path, owner } => return tree.set_owner(parse(&path)?, owner),
             Self::Remove { path } => (path, None),
-            Self::Directory { path, mode } => (path, Some(Entry::Directory { mode, owner })),
+            Self::Directory { path, mode } => (path, Some(Entry::Directory { mode, owner, details })),
             Self::Link { path, target } => (
                 path,
-                Some((target.len() <= MAX_PATH_BYTES).then_some(Entry::Link { target, owner })?),
+                Some((target.len() <= MAX_PATH_BYTES).then_some(Entry::Link {
+                    target,
+                    owner,
+                    details,
+                })?),
             ),
             Self::File {
                 path,
@@ -141,6 +158,7 @@ impl Change {
                         modified,
                         size,
                         blocks,
+                        details,
                     })),
                 )
             }
@@ -197,7 +215,13 @@ impl Layout {
     /// Adds the changes that turn `old` into `new`.
     pub fn add_change(&mut self, path: &Path, old: Option<&Entry>, new: Option<&Entry>) {
         let name = Bytes::copy_from_slice(path.as_os_str().as_bytes());
-        self.reserve(name.len() + new.map_or(0, |new| new.target().len()));
+        let details = new.map(Entry::details).filter(|one| **one != Details::default());
+        let details_bytes = details.map_or(0, |one| ITEM_BYTES + one.attribute_bytes());
+        self.reserve(name.len() + new.map_or(0, |new| new.target().len()) + details_bytes);
+        if let Some(details) = details {
+            let position = self.current.changes.len() as u32;
+            self.current.details.push((position, details.clone()));
+        }
         let path = name.clone();
         self.current.changes.push(match new {
             None => Change::Remove { path },
@@ -243,7 +267,7 @@ impl Layout {
     }
 
     fn reserve(&mut self, bytes: usize) {
-        // The lengths of the header's three lists take less than one more item.
+        // The lengths of the header's four lists take less than one more item.
         self.end_segment_over(MAX_SEGMENT_BYTES as usize - PREFIX_BYTES - 2 * ITEM_BYTES - bytes);
         self.bytes += bytes + ITEM_BYTES;
     }

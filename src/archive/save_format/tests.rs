@@ -38,6 +38,7 @@ fn segment(path: &str, size: u64, block: &[u8]) -> Vec<u8> {
             modified: 7,
             size,
             blocks: vec![block_id(block)],
+            details: Details::default(),
         },
     );
     layout.add_block(block_id(b"hello"), 5);
@@ -46,6 +47,7 @@ fn segment(path: &str, size: u64, block: &[u8]) -> Vec<u8> {
         None,
         Some(&Entry::Directory {
             mode: 0o750,
+            details: Details::default(),
             owner: (0, 0),
         }),
     );
@@ -55,6 +57,7 @@ fn segment(path: &str, size: u64, block: &[u8]) -> Vec<u8> {
         None,
         Some(&Entry::Link {
             owner: (0, 0),
+            details: Details::default(),
             target: "t".repeat(101).into(),
         }),
     );

@@ -1,8 +1,9 @@
 //! The entries of a save, and their totals.
 
-use std::{collections::BTreeMap, io, ops::Bound, path::Path, sync::Arc};
+use std::{collections::BTreeMap, io, ops::Bound, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::export;
 use crate::model::save::{MAX_SAVE_BYTES, MAX_SAVE_ENTRIES, MAX_SAVE_NAMES_BYTES};
@@ -37,9 +38,38 @@ pub type Owner = (u32, u32);
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    Directory { mode: u32, owner: Owner },
+    Directory {
+        mode: u32,
+        owner: Owner,
+        details: Details,
+    },
     File(File),
-    Link { target: Bytes, owner: Owner },
+    Link {
+        target: Bytes,
+        owner: Owner,
+        details: Details,
+    },
+}
+
+/// The metadata that saves have had since version 0.5. This is a stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    /// The modification time of a directory or a link, in seconds since the Unix epoch. Zero if it is unknown.
+    pub seconds: u64,
+    /// The fraction of any entry's modification time.
+    pub nanos: u32,
+    /// Equal files with the same number other than zero are hard links to one file.
+    pub inode: u64,
+    /// The extended attributes in the `user` namespace, sorted by name.
+    pub attributes: Vec<(Bytes, Bytes)>,
+}
+
+impl Details {
+    /// An upper bound on the encoding of its attributes, in a header or in a tar archive.
+    pub fn attribute_bytes(&self) -> usize {
+        let sizes = self.attributes.iter();
+        sizes.map(|(name, value)| name.len() + value.len() + 24).sum()
+    }
 }
 
 /// A regular file.
@@ -51,9 +81,31 @@ pub struct File {
     pub modified: u64,
     pub size: u64,
     pub blocks: Vec<BlockId>,
+    pub details: Details,
 }
 
 impl Entry {
+    pub fn details(&self) -> &Details {
+        let (Self::Directory { details, .. } | Self::File(File { details, .. }) | Self::Link { details, .. }) =
+            self;
+        details
+    }
+
+    /// The modification time since the Unix epoch, if the save has it.
+    pub fn modified(&self) -> Option<Duration> {
+        let details = self.details();
+        let seconds = match self {
+            Self::File(file) => file.modified,
+            _ => Some(details.seconds).filter(|seconds| *seconds != 0)?,
+        };
+        Some(Duration::new(seconds, details.nanos.min(999_999_999)))
+    }
+
+    /// The bytes that count towards the limit on names, besides its path.
+    fn name_bytes(&self) -> usize {
+        self.target().len() + self.details().attribute_bytes()
+    }
+
     /// The size of a file; zero for any other entry.
     pub fn size(&self) -> u64 {
         if let Self::File(file) = self { file.size } else { 0 }
@@ -128,7 +180,7 @@ impl Tree {
         let old = match entry {
             Some(new) => {
                 self.totals.bytes += new.size();
-                self.totals.names += name + new.target().len();
+                self.totals.names += name + new.name_bytes();
                 self.archived += export::archived_bytes(name, &new);
                 self.entries.insert(path, new)
             }
@@ -136,7 +188,7 @@ impl Tree {
         };
         if let Some(old) = &old {
             self.totals.bytes -= old.size();
-            self.totals.names -= name + old.target().len();
+            self.totals.names -= name + old.name_bytes();
             self.archived -= export::archived_bytes(name, old);
         }
         self.totals.entries = self.entries.len();

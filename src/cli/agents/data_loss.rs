@@ -29,7 +29,7 @@ const PACKAGES: &str = "node_modules .venv venv .next __pycache__";
 const IN_CODE: &str = r#"cd "$QUORATE_CODE_DIR" && [ -e ../code.boot-id ] || exit 0; exec find . "$@" -newer ../code.boot-id -print"#;
 
 /// The system and the entry points of base images write to these at each start.
-const SYSTEM_DIRS: &str = "/.quorate /proc /sys /dev /etc /run /tmp /bin /sbin /lib /usr/bin /usr/sbin /usr/lib /usr/local/bin /usr/local/lib /var/cache /var/lock /var/log /var/run /var/tmp /var/lib/apt /var/lib/dpkg";
+const SYSTEM_DIRS: &str = "/.quorate /var/lib/quorate/runner/agents /proc /sys /dev /etc /run /tmp /bin /sbin /lib /usr/bin /usr/sbin /usr/lib /usr/local/bin /usr/local/lib /var/cache /var/lock /var/log /var/run /var/tmp /var/lib/apt /var/lib/dpkg";
 
 /// The engine creates this marker with the container. The files of an image and of the project are older.
 const IN_IMAGE: &str = r#"[ -e /.dockerenv ] || exit 2; exec find / -xdev "$@" -newer /.dockerenv -print"#;

@@ -243,7 +243,8 @@ impl Goal {
             Duration::from_secs(agent.spec.update.unwrap_or_default().settle_seconds.into()).max(MIN_SETTLE);
         let mut ready = true;
         for replica in &agent.replicas {
-            if is_new(replica) && replica.restarts > 0 {
+            // While its files are saved after an exit, its reason does not have the cause yet.
+            if is_new(replica) && replica.restarts > 0 && replica.state != AgentState::Stopping {
                 let reason = format!("replica {} was restarted: {}", replica.ordinal, replica.reason);
                 return failed(&reason);
             }

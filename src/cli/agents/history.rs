@@ -22,6 +22,7 @@ use crate::{
     },
     connection::timeouts::patiently,
     model::{AgentState, Desired, ObjectKind, text::escaped},
+    model::{SAVED_WORKDIR, save::SAVED_CODE},
     output::{Row, age, all_pages, bytes, moment, or_dash},
     terminal::units::lifetime,
 };
@@ -212,6 +213,28 @@ async fn replaced_version(
     }
 }
 
+const RUNNERS_ENTRIES: [&str; 4] = [
+    ".quorate-files",
+    ".quorate-files/code.index",
+    ".quorate-files/image",
+    ".quorate-files/image/code.index",
+];
+
+/// The path by which the program knows an entry of a save, if that differs.
+fn shown_path(path: &str) -> Option<String> {
+    let places = [
+        (SAVED_CODE, "."),
+        (SAVED_WORKDIR, "."),
+        (".quorate-files/home", "~"),
+    ];
+    places.into_iter().find_map(|(saved, shown)| {
+        let rest = path
+            .strip_prefix(saved)
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))?;
+        Some(format!("{shown}{rest}"))
+    })
+}
+
 impl Row for SavedFile {
     fn head(wide: bool) -> Vec<&'static str> {
         let head = ["PATH", "KIND", "SIZE", "MODIFIED"].into_iter();
@@ -221,7 +244,7 @@ impl Row for SavedFile {
 
     fn cells(&self, wide: bool) -> Vec<String> {
         let cells = [
-            self.path.clone(),
+            shown_path(&self.path).unwrap_or_else(|| self.path.clone()),
             self.kind.clone(),
             or_dash((self.kind == "file").then(|| bytes(self.bytes))),
             or_dash(self.modified_at.map(moment)),
@@ -274,6 +297,9 @@ pub(super) async fn files(context: &Context, asked: Files) -> Result<(), CliErro
             all.replica,
             time.unwrap_or_default()
         );
+        // These describe the code, and the program never sees them.
+        all.items
+            .retain(|one| !RUNNERS_ENTRIES.contains(&one.path.as_str()));
     }
     output.rows(&all.items, &all)
 }

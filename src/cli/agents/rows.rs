@@ -310,7 +310,7 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
     let has_restarted = |replica: &ReplicaView| replica.restarts > 0 && replica.state == AgentState::Running;
     if has_details && agent.replicas.iter().any(has_restarted) {
         print_lines(&format!(
-            "\na process was restarted; `quorate agent logs {}` shows its output and how it ended\n",
+            "\na process was restarted; `quorate agent logs {}` shows its output and how it ended, with --previous if it has moved since\n",
             agent.name
         ))?;
     }

@@ -47,7 +47,7 @@ impl Row for Fact {
 }
 
 /// What a runner found when it looked at its container.
-fn facts(found: &HostInfo) -> [Fact; 8] {
+fn facts(found: &HostInfo) -> [Fact; 9] {
     let limited = |all: String, limit: Option<String>| match limit {
         Some(limit) => format!("{all}, limited to {limit}"),
         None => all,
@@ -77,6 +77,13 @@ fn facts(found: &HostInfo) -> [Fact; 8] {
         Fact("interpreters", listed(interpreters.collect())),
         Fact("declared", listed(found.declared.clone())),
         Fact("isolation", apart),
+        Fact(
+            "replicas' files",
+            match &found.other_path {
+                Some(path) => format!("in {path}, so a move changes their paths"),
+                None => "at the same paths as in other containers".into(),
+            },
+        ),
     ]
 }
 

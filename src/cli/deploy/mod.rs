@@ -27,9 +27,10 @@ mod startup;
 mod submit;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod watch;
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, value_parser};
 use serde_json::json;
@@ -54,11 +55,7 @@ use crate::{
     client::{ClientError, types::Danger},
     model::{AgentKind, BundleId, Bundles, Name, text::escaped},
     project::{
-        bundles::{
-            BundleStore, list_project,
-            pack::{Archive, Code},
-            pack_project,
-        },
+        bundles::{list_project, pack::Code, pack_project},
         directory::{Location, Project},
         dockerfile::Plan as DockerfilePlan,
         drafts::{
@@ -230,7 +227,7 @@ impl Deployment<'_> {
         let order = Box::pin(self.order_within_quota(&drafts, release)).await?;
         // The managers compare it with the replicas' files. An unused upload expires.
         if project.existing.iter().any(|spec| spec.keeps_code()) {
-            uploaded_bytes += self.upload(&code.archive, None).await?;
+            uploaded_bytes += self.upload(&code, None).await?;
         }
         let reviewed = Box::pin(self.review(&drafts, plan.defined)).await?;
         uploaded_bytes += self.upload_other_dependencies(&plan).await?;
@@ -240,13 +237,13 @@ impl Deployment<'_> {
         if reviewed.starts_anew
             && let Some((release, dependencies)) = &plan.release
         {
-            uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
+            uploaded_bytes += self.upload(&code, dependencies.as_ref()).await?;
             let drafts = plan.agents.iter_mut().map(|(draft, _)| draft).collect();
             release.run(client, drafts, self.args).await?;
         }
         let agents = plan.agents.iter().zip(reviewed.agents).collect();
         for ((draft, dependencies), approved) in reordered(agents, &order) {
-            uploaded_bytes += self.upload(&code.archive, dependencies.as_ref()).await?;
+            uploaded_bytes += self.upload(&code, dependencies.as_ref()).await?;
             let hint = notices::exposure_hint(draft);
             let rolled_out = self
                 .roll_out(
@@ -286,7 +283,9 @@ impl Deployment<'_> {
             }
         }
         let uses_launcher = |draft: &Draft| draft.commands.iter().any(|all| all.main.uses_launcher());
-        let (code, git_commit) = pack_project(project.clone(), drafts.iter().any(uses_launcher)).await?;
+        let stored = self.stored_parts(project, sources.listing).await;
+        let (code, git_commit) =
+            pack_project(project.clone(), drafts.iter().any(uses_launcher), stored).await?;
         let mut prepared = Vec::new();
         for mut draft in drafts {
             let mut archive = None;
@@ -308,6 +307,11 @@ impl Deployment<'_> {
                 writable,
                 released: false,
                 kept_files: Vec::new(),
+                parts: code
+                    .parts
+                    .iter()
+                    .map(|part| (part.path.clone(), BundleId(part.blob.id)))
+                    .collect(),
             }));
             Box::pin(self.keep_files(&project.settings, sources, &mut draft)).await?;
             draft
@@ -333,32 +337,6 @@ impl Deployment<'_> {
             true => Ok(timeout(DRY_RUN_WAIT, read).await.ok().and_then(Result::ok)),
             false => Ok(Some(read.await?)),
         }
-    }
-
-    /// Returns the number of bytes sent.
-    async fn upload(&self, code: &Archive, dependencies: Option<&Archive>) -> Result<u64, CliError> {
-        let (client, mut bytes) = (&self.context.client, 0);
-        if let Some(dependencies) = dependencies {
-            bytes += client.upload_archive("dependencies", dependencies).await?;
-        }
-        Ok(bytes + client.upload_archive("code", code).await?)
-    }
-
-    /// Uploads the dependencies that the agents do not all share, so that a full quota refuses them before any agent is changed.
-    async fn upload_other_dependencies(&self, plan: &Plan) -> Result<u64, CliError> {
-        let all = plan.agents.iter().filter_map(|(_, archive)| archive.as_ref());
-        let distinct = BTreeMap::from_iter(all.map(|archive| (archive.blob.id, archive)));
-        let mut bytes = 0;
-        if distinct.len() > 1 {
-            for archive in distinct.into_values() {
-                bytes += self
-                    .context
-                    .client
-                    .upload_archive("dependencies", archive)
-                    .await?;
-            }
-        }
-        Ok(bytes)
     }
 
     /// Submits a spec whose bundles are uploaded, waits for the agent, and prints the result.
@@ -432,7 +410,9 @@ impl Deployment<'_> {
 
     fn describe(&self, draft: &Draft, code: &Code) -> Result<(), CliError> {
         let files: Vec<_> = code.listing.files().map(|path| path.to_string_lossy()).collect();
-        let (name, size) = (&draft.spec.name, bytes(code.archive.blob.bytes));
+        let name = &draft.spec.name;
+        let size =
+            bytes(code.parts.iter().map(|part| part.blob.bytes).sum::<u64>() + code.archive.blob.bytes);
         let text = format!(
             "agent {name} would be deployed with these files ({size} packed):\n  {}",
             files.join("\n  ")

@@ -8,11 +8,13 @@ use tokio::time::sleep;
 use crate::{
     CliError, Context,
     args::listing::{Labelled, Listing},
+    client::Client,
     client::{
         Page,
         types::{MigrateRequest, MigrationView},
     },
     connection::timeouts::patiently,
+    model::{KEPT_FILES_ROOT, text::escaped},
     model::{MigrationStep, Name},
     output::{Row, age, or_dash, word},
     terminal::progress::Lines,
@@ -121,6 +123,7 @@ pub(crate) async fn migrate(Context { client, output }: &Context, asked: Migrate
         )
         .await?;
     let (id, mut lines) = (begun.id.to_string(), Lines::default());
+    warn_of_changes(client, &name, &id).await;
     if no_wait {
         return output.print_result(&format!("migration {id} has started"), &begun);
     }
@@ -146,6 +149,40 @@ pub(crate) async fn migrate(Context { client, output }: &Context, asked: Migrate
             _ => lines.show(&id, progress(&now)),
         }
         sleep(LOOK).await;
+    }
+}
+
+/// Says what a program with kept files will notice of a move. The move goes on if that cannot be found out.
+async fn warn_of_changes(client: &Client, name: &str, id: &str) {
+    let Ok(migration) = client.migration(id).await else {
+        return;
+    };
+    let found = tokio::join!(
+        client.agent(name),
+        client.container(&migration.from),
+        client.container(&migration.to)
+    );
+    let (Ok(agent), Ok(from), Ok(to)) = found else {
+        return;
+    };
+    let Some((old, new)) = from
+        .assessment
+        .zip(to.assessment)
+        .filter(|_| agent.spec.has_saves())
+    else {
+        return;
+    };
+    if old.other_path.is_some() || new.other_path.is_some() {
+        let [old, new] =
+            [&old, &new].map(|host| escaped(host.other_path.as_deref().unwrap_or(KEPT_FILES_ROOT)));
+        eprintln!(
+            "warning: its files move from {old} to {new}, which breaks the absolute paths that it has recorded"
+        );
+    }
+    if old.separation.own_users != new.separation.own_users && agent.spec.user.is_none() {
+        eprintln!(
+            "warning: its user name changes, because only one of the containers gives agents their own users"
+        );
     }
 }
 

@@ -28,7 +28,7 @@ use crate::{
     },
     model::{
         Timestamp,
-        text::{escaped, escaped_json, escaped_lines, escaped_text, is_plain},
+        text::{escaped, escaped_json, escaped_lines, escaped_text, for_people, is_plain},
     },
     terminal::error::CliError,
 };
@@ -106,7 +106,7 @@ pub fn print_raw(bytes: &[u8]) -> Result<(), CliError> {
 
 /// Writes lines for people. What a terminal would act on is shown, whoever wrote it.
 pub fn print_lines(text: &str) -> Result<(), CliError> {
-    print(escaped_lines(text).as_bytes())
+    print(escaped_lines(&for_people(text)).as_bytes())
 }
 
 /// Writes a line of JSON. What a terminal would act on is written in another way, which means the same.
@@ -139,7 +139,7 @@ pub fn aligned(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     table.load_style(NOTHING);
     for cells in rows {
         // Whoever wrote a reason or a label could make up rows otherwise.
-        table.add_row(cells.iter().map(|cell| escaped(cell)));
+        table.add_row(cells.iter().map(|cell| escaped(&for_people(cell)).into_owned()));
     }
     table
         .lines()

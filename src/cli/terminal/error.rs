@@ -2,7 +2,7 @@
 
 use crate::{
     client::{ClientError, types::mark_admin_advice},
-    model::text::{escaped, escaped_lines},
+    model::text::{escaped, escaped_lines, for_people},
 };
 
 /// The error of a failed command.
@@ -138,7 +138,7 @@ impl CliError {
         if self.what.is_empty() {
             return;
         }
-        eprintln!("error: {}", escaped_lines(&self.what));
+        eprintln!("error: {}", escaped_lines(&for_people(&self.what)));
         if let Some(next) = &self.next {
             eprintln!("  next: {next}");
         }

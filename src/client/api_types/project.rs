@@ -28,7 +28,7 @@ const SAME_PERCENT: usize = 75;
 pub fn other_source<'a>(current: &'a AgentSpec, next: &AgentSpec) -> Option<&'a str> {
     let old = current.labels.get(SOURCE_LABEL)?;
     let new = next.labels.get(SOURCE_LABEL)?;
-    let code = |spec: &AgentSpec| spec.bundles.as_ref().map(|bundles| bundles.code);
+    let code = |spec: &AgentSpec| spec.bundles.as_ref().map(|bundles| bundles.whole_code());
     let has_same_code = code(current).is_some() && code(current) == code(next)
         || current.image_upload.is_some() && current.image_digest == next.image_digest;
     let is_same = match (hosted_path(old), hosted_path(new)) {

@@ -7,6 +7,8 @@
 //! keeps there it has again when the container is started again; a `tmpfs` is empty by then, and the runner
 //! joins anew, with another key, and is given the same record.
 //!
+//! In a writable root, the runner keeps its agents' files at the path that they have in every container.
+//!
 //! The data directory holds the runner's private key. Who can read it can be that runner: the container's
 //! own user, whoever is given an image made of the container, and whoever gets its volume later. A volume
 //! that another container has already is not used.
@@ -26,7 +28,7 @@ use super::{
 use crate::{
     Endpoint, Program,
     connection::{calls::Connection, error::CallError, responses::Inspection},
-    model::{MAY_ADOPT, Name, Selector, text::sanitize},
+    model::{KEPT_FILES_ROOT, MAY_ADOPT, Name, Selector, text::sanitize},
 };
 
 /// Under which directory everything is.
@@ -345,6 +347,10 @@ impl Way {
         let mut upload = Upload::new();
         upload.directory(&format!("{HOME}/"), 0o755, 0)?;
         upload.directory(&format!("{HOME}/{data}/"), 0o700, owner)?;
+        if self.dir.takes_kept_files && owner != 0 {
+            // The runner moves its agents' directory there, and only root could create it.
+            upload.directory(KEPT_FILES_ROOT.trim_end_matches("agents"), 0o711, owner)?;
+        }
         let name = format!("{HOME}/quorate");
         inside.upload(&self.dir.path, upload, &name, program.path()).await
     }

@@ -1,6 +1,8 @@
 //! Finds the directories of a container into which a program can be copied so that it runs there.
 
-use crate::connection::responses::Inspection;
+use std::path::Path;
+
+use crate::{connection::responses::Inspection, model::KEPT_FILES_ROOT};
 
 /// Directories that are tried in one container.
 const MOST_DIRS: usize = 8;
@@ -13,13 +15,22 @@ pub(crate) struct InstallDir {
     pub by_shell: bool,
     /// The volume that is mounted there.
     pub volume: Option<String>,
+    /// Whether [`KEPT_FILES_ROOT`] is in the same file system, and not in a mount that may be somebody else's.
+    pub takes_kept_files: bool,
 }
 
 /// The directories that may take the binary, the best one first. None where nothing may be written.
 pub(super) fn install_dirs(found: &Inspection) -> Vec<InstallDir> {
     let host = found.host_config.clone().unwrap_or_default();
     if host.readonly_rootfs != Some(true) {
+        let mounts = found
+            .mounts
+            .iter()
+            .flatten()
+            .filter_map(|mount| mount.destination.as_ref());
+        let mut points = mounts.chain(host.tmpfs.iter().flatten().map(|(path, _)| path));
         let root = InstallDir {
+            takes_kept_files: !points.any(|point| Path::new(KEPT_FILES_ROOT).starts_with(point)),
             path: "/".into(),
             by_shell: false,
             volume: None,
@@ -37,6 +48,7 @@ pub(super) fn install_dirs(found: &Inspection) -> Vec<InstallDir> {
             path,
             by_shell: false,
             volume: Some(volume),
+            takes_kept_files: false,
         })
         .collect();
     // Without being asked engines mount it so that nothing in it can run.
@@ -53,6 +65,7 @@ pub(super) fn install_dirs(found: &Inspection) -> Vec<InstallDir> {
             path,
             by_shell: true,
             volume: None,
+            takes_kept_files: false,
         })
         .collect();
     volumes.sort_by(|a, b| a.path.cmp(&b.path));

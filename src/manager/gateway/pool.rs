@@ -1,17 +1,22 @@
 //! Keeps connections to replicas for reuse.
 //!
 //! A connection takes new requests only during its first second. The runner does not parse HTTP, and counts each open connection as
-//! a call in flight. The short life lets it see when a replica is idle, and lets a stop wait for real calls only. It is also shorter
-//! than the keep-alive timeout of common servers, so a request does not race with their closing of the connection.
+//! a call in flight. The short life lets it see when a replica is idle. It is also shorter than
+//! the keep-alive timeout of common servers, so a request does not race with their closing of the connection.
 
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::{sync::Notify, time::Instant};
 
 use super::{access::CredentialId, limits::lock};
 use crate::{
     http::proxy::Upstream,
-    model::{PlacementId, Revision},
+    model::{Placement, PlacementId, Revision},
+    state::State,
 };
 
 const REUSE_FOR: Duration = Duration::from_secs(1);
@@ -58,11 +63,12 @@ impl Pool {
         }
     }
 
-    /// Closes the connections that are too old for reuse.
-    pub fn sweep(&self) {
-        lock(&self.idle).retain(|_, connections| {
+    /// Closes the connections that are too old for reuse, and those to processes that are to stop: their runners wait for that.
+    pub fn sweep(&self, state: &State) {
+        lock(&self.idle).retain(|(placement, epoch, _), connections| {
             connections.retain(|(_, opened)| opened.elapsed() < REUSE_FOR);
-            !connections.is_empty()
+            let goes_on = |one: &Arc<Placement>| one.epoch == *epoch && state.shall_run(one);
+            !connections.is_empty() && state.placement(*placement).is_some_and(goes_on)
         });
     }
 }

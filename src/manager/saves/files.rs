@@ -30,6 +30,7 @@ const STALLED: Duration = Duration::from_secs(120);
 
 /// Where a save has the files that the program wrote beside its code.
 const CODE_DIR: &str = ".quorate-files/code";
+const HOME_DIR: &str = ".quorate-files/home";
 
 /// A tar archive pads each file to whole records, and ends with two empty ones.
 const TAR_RECORD_BYTES: u64 = 512;
@@ -142,7 +143,7 @@ impl fmt::Debug for Listing {
 }
 
 impl Listing {
-    /// The entry that a user's path names: as it is, or else beside the code. An empty path is the whole save.
+    /// The entry that a user's path names: as it is, or else beside the code or in the home. An empty path is the whole save.
     pub fn find(&self, path: &str) -> Option<PathBuf> {
         find(&self.tree, path)
     }
@@ -175,8 +176,9 @@ fn find(tree: &Tree, path: &str) -> Option<PathBuf> {
         .collect();
     let beside_code = Path::new(CODE_DIR).join(&path);
     let in_workdir = Path::new(SAVED_WORKDIR).join(&path);
+    let in_home = Path::new(HOME_DIR).join(path.strip_prefix("~").unwrap_or(&path));
     let exists = |path: &PathBuf| path.as_os_str().is_empty() || tree.get(path).is_some();
-    [path, beside_code, in_workdir].into_iter().find(exists)
+    [path, beside_code, in_workdir, in_home].into_iter().find(exists)
 }
 
 fn describe(path: &Path, entry: &Entry) -> SavedFile {

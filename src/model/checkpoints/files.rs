@@ -14,6 +14,10 @@ use crate::{
 const MAX_ENTRIES: usize = 64;
 const MAX_ENTRY_BYTES: usize = 200;
 
+/// Where a replica sees its kept files and its bundles, in every container. It is the real directory on a machine with the default
+/// `data_dir`. Programs record paths below it, so it must never change.
+pub const KEPT_FILES_ROOT: &str = "/var/lib/quorate/runner/agents";
+
 /// The file in an image pool's container with the `VOLUME` paths of its image, as a JSON array.
 pub const IMAGE_VOLUMES_FILE: &str = "/.quorate/volumes.json";
 

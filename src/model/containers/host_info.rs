@@ -104,6 +104,10 @@ pub struct HostInfo {
     /// Whether the disk is out of space or inodes, so that the container gets no new agents. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_full: bool,
+    /// Where replicas see their files, if the runner cannot provide `/var/lib/quorate/runner/agents`. A move to or from this
+    /// container then changes their paths. Absent otherwise, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_path: Option<String>,
 }
 
 named!(
@@ -119,7 +123,8 @@ named!(
         "platform",
         "machine",
         "set_aside",
-        "disk_full"
+        "disk_full",
+        "other_path"
     ]
 );
 
@@ -235,6 +240,12 @@ impl HostInfo {
                 .is_some_and(|path| clean(path, 4 * MAX_TEXT)),
             "set_aside",
         );
+        note(
+            self.other_path
+                .as_mut()
+                .is_some_and(|path| clean(path, 4 * MAX_TEXT)),
+            "other_path",
+        );
         (self, cut)
     }
 }
@@ -293,6 +304,7 @@ mod tests {
             machine: Some("host-1".into()),
             set_aside: None,
             disk_full: false,
+            other_path: None,
         }
     }
 
@@ -307,6 +319,7 @@ mod tests {
             machine: Some("a b".into()),
             set_aside: Some("a\nb".into()),
             disk_full: true,
+            other_path: None,
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,

@@ -113,6 +113,14 @@ pub fn quote_output(reason: &str, output: &str) -> String {
     format!("{reason}{LAST_WORDS}{output}")
 }
 
+/// A text with reasons in it, in the wording for people. The stored delimiter stays in JSON.
+pub fn for_people(text: &str) -> Cow<'_, str> {
+    if quotes_output(text) {
+        return text.replace(LAST_WORDS, "; last output: ").into();
+    }
+    text.into()
+}
+
 /// Whether a reason quotes output, or did before it was hidden.
 pub fn quotes_output(reason: &str) -> bool {
     reason.contains(LAST_WORDS)

@@ -1,6 +1,9 @@
 //! The identity of a placement, the orders that it receives, and the reports that it sends.
 
-use std::path::PathBuf;
+use std::{
+    path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use tokio::sync::watch;
 
@@ -16,6 +19,8 @@ pub(crate) struct Assignment {
     pub replica: ReplicaId,
     pub orders: watch::Receiver<DesiredPlacement>,
     pub context: AgentContext,
+    /// Set while a command runs in the files of a replica without a process, whose last report must stand.
+    pub is_muted: AtomicBool,
 }
 
 impl Assignment {
@@ -57,6 +62,9 @@ impl Assignment {
         reason: Reason,
         restarts: u32,
     ) {
+        if self.is_muted.load(Ordering::Relaxed) {
+            return;
+        }
         let (agent, replica, epoch) = (&order.spec.name, self.replica.ordinal, order.epoch);
         tracing::debug!(%agent, replica, epoch, placement = %self.id, ?state, reason = %reason.text, "reporting a replica's state");
         self.context

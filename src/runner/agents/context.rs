@@ -19,16 +19,17 @@ use crate::{
     containers::{host_info, incarnation},
     files::{services::SaveServices, store::StateStore},
     hub::link::HubLink,
-    isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb},
+    isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb, view::View},
     liveness::lease::Lease,
-    model::{ContainerId, EngineUrl, PlacementId, Resources},
+    model::{ContainerId, EngineUrl, KEPT_FILES_ROOT, PlacementId, Resources},
     process::{
+        exec,
         handle::{Launch, Spawner},
         output::{ChangeMarker, OutputExport, TailUploader},
         program::Inherited,
         stray::{self, Mark},
     },
-    streams::{proxy::Proxy, uplink::Uplink},
+    streams::{proxy::Proxy, uplink::Uplink, visit::Visits},
 };
 
 /// The services that all placements of a runner share. They live as long as the runner.
@@ -39,6 +40,12 @@ pub(crate) struct RunnerServices {
     pub bundles: BundleCache,
     pub spawner: Spawner,
     pub separation: Isolator,
+    /// The mount namespace of the replicas with saves, if they need one to see their files at the standard path.
+    pub view: Option<View>,
+    /// Where they see their files if that is impossible.
+    pub other_path: Option<String>,
+    /// The placements that have no process, but can run a command in their files.
+    pub visits: Visits,
     /// The database in which agents' own users are registered.
     pub users: Option<UserDb>,
     pub groups: Groups,
@@ -66,6 +73,29 @@ pub(crate) struct Launched {
     pub shim: i32,
 }
 
+/// Returns the view that replicas need, or else the other path at which they see their files. Blocks.
+fn choose_view(agents: &Path, shim: &Path, is_unprivileged: bool) -> (Option<View>, Option<String>) {
+    if agents == Path::new(KEPT_FILES_ROOT) {
+        return (None, None);
+    }
+    let view = View { real: agents.into() };
+    let probed = if is_unprivileged || nix::unistd::Uid::effective().is_root() {
+        view.probe(shim, exec::SUBCOMMAND)
+    } else {
+        Err("a user namespace would keep agents from using `sudo`, which `agents.separation` allows".into())
+    };
+    match probed {
+        Ok(()) => (Some(view), None),
+        Err(why) => {
+            tracing::info!(
+                why,
+                "replicas see their files at other paths here than in other containers"
+            );
+            (None, Some(agents.display().to_string()))
+        }
+    }
+}
+
 impl RunnerServices {
     /// Finds out what there is. `lock` is that on the data directory, and `shim` the `quorate` binary. Blocks.
     pub(crate) fn new(
@@ -75,21 +105,25 @@ impl RunnerServices {
         lock: &File,
         resources: Resources,
     ) -> io::Result<Arc<Self>> {
-        let dirs = Dirs::claim(data, incarnation::number_of(lock))?;
         // Only then are the runner's working directory and control group known to be a container's.
         let by_engine = config.adopted.is_some() || std::process::id() == 1;
+        let dirs = Dirs::claim(data, incarnation::number_of(lock), by_engine)?;
         let in_container = by_engine || host_info::engine_container(Path::new("/")).is_some();
         let separation = Isolator::find(&config.agents, &dirs.agents);
         let registers = separation.told.own_users && !config.agents.unnamed_users;
+        let (view, other_path) = choose_view(&dirs.agents, &shim, separation.told.unprivileged);
         Ok(Arc::new(Self {
             spawner: Spawner::start(shim)?,
+            view,
+            other_path,
+            bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR), separation.told.own_users),
             separation,
+            visits: Visits::default(),
             users: registers.then_some(in_container).and_then(UserDb::open),
             // The groups of an adopted container were meant for its own program.
             groups: Groups::find(in_container && config.adopted.is_none()),
             state: Arc::new(StateStore::new(&dirs.agents)),
             saves: SaveServices::default(),
-            bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR)),
             tails: TailUploader::new(dirs.logs.clone()),
             export: OutputExport::new(dirs.clone(), config.agents.print_output),
             dirs,
@@ -125,7 +159,7 @@ impl RunnerServices {
     }
 
     /// Takes back what a process had, once it has ended. Its secrets would outlast a runner that is killed.
-    pub(super) async fn take_back(self: Arc<Self>, id: PlacementId) {
+    pub(crate) async fn take_back(self: Arc<Self>, id: PlacementId) {
         self.gpus.release(id);
         blocking(move || self.dirs.clear_memory(id)).await;
     }
@@ -139,9 +173,16 @@ impl RunnerServices {
                 let dir = self.dirs.home(id);
                 users.remove(&|home| home.starts_with(&dir));
             }
+            let own_user = self.separation.user_of(&self.dirs.home(id));
+            own_user.into_iter().for_each(|user| self.bundles.revoke(user));
             ChangeMarker::of(&self.dirs.log(id)).clear();
             match self.state.release(&self.dirs.home(id)) {
-                Ok(()) => self.dirs.vacate(id),
+                Ok(()) => {
+                    self.dirs.vacate(id);
+                    own_user
+                        .into_iter()
+                        .for_each(|user| self.separation.release(user));
+                }
                 // The next start of the runner tries again.
                 Err(error) => tracing::warn!(placement = %id, %error, "cannot release a state directory"),
             }

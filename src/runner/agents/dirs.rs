@@ -1,7 +1,7 @@
 //! Where a runner keeps what belongs to its placements.
 //!
 //! ```text
-//! DATA/agents/PLACEMENT/    work/, code/, checkpoint, run.json, ending until the placement leaves
+//! DATA/agents/PLACEMENT/    work/, tmp/, code/, checkpoint, run.json, ending: until the placement leaves
 //! DATA/agents/replicas/     the state directories; see `files::store`
 //! DATA/agents/bundles/      the unpacked bundles, shared by all placements
 //! DATA/logs/PLACEMENT/      output.log, output.log.1, *.cursor         for a while after that
@@ -9,6 +9,8 @@
 //! MEMORY/PLACEMENT/         keeper.sock, api.sock, listen/, configs/, secrets/  while it has a process
 //! MEMORY/lease
 //! ```
+//!
+//! `DATA/agents` may be a link; see `isolation::view`.
 //!
 //! `MEMORY` is below `/dev/shm`. The next start of this runner finds it again, and a runner with a copy of the data
 //! directory does not: so that one can neither take up these agents nor renew their lease.
@@ -24,6 +26,7 @@ use nix::unistd::Uid;
 
 use super::removal;
 use crate::{
+    isolation::view,
     model::{AgentId, PlacementId},
     process::{output::Archive, shim_link::ShimExit},
     security::files::AGENTS_DIR,
@@ -44,11 +47,12 @@ pub(crate) struct Dirs {
 }
 
 impl Dirs {
-    /// Those of a data directory. `lock` tells the lock on it from that on any copy.
+    /// Those of a data directory. `lock` tells the lock on it from that on any copy. `owns_root` means that the container has no
+    /// other runner, so that this one may keep its agents' files outside the data directory.
     ///
     /// # Errors
     /// When the data directory can't be written.
-    pub(crate) fn claim(data: &Path, lock: u64) -> io::Result<Self> {
+    pub(crate) fn claim(data: &Path, lock: u64, owns_root: bool) -> io::Result<Self> {
         let known = fs::read_to_string(data.join(MEMORY_ID))
             .ok()
             .and_then(|text| text.parse().ok());
@@ -62,8 +66,13 @@ impl Dirs {
             memory = data.join("run");
             passable(&memory)?;
         }
+        let agents = data.join(AGENTS_DIR);
+        DirBuilder::new().recursive(true).mode(0o700).create(&agents)?;
+        if owns_root && let Err(error) = view::relocate(&agents) {
+            tracing::debug!(%error, "cannot move the agents' directory to its standard path");
+        }
         let dirs = Self {
-            agents: data.join(AGENTS_DIR),
+            agents: agents.canonicalize()?,
             logs: data.join("logs"),
             memory,
             archive: Archive::default(),

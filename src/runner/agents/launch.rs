@@ -18,6 +18,7 @@ use super::{
 use crate::{
     blocking,
     files::kept::volumes,
+    isolation::account::Account,
     process::{
         exec,
         handle::Process,
@@ -41,6 +42,45 @@ impl ProcessEnd {
 }
 
 impl Actor {
+    /// Gives the placement its user, and returns it unless it is the runner's.
+    async fn provide_user(&self, order: &DesiredPlacement) -> Result<Option<Account>, ProcessEnd> {
+        let services = self.context.facilities.clone();
+        let home = self.home();
+        let spec = order.spec.clone();
+        let replica = self.replica;
+        let prepared = blocking(move || {
+            let previous = services.state.user_of(replica);
+            services.separation.prepare(&home, spec.user.as_deref(), previous)
+        });
+        Ok(prepared.await.map_err(ProcessEnd::not_started)?.confinement.user)
+    }
+
+    /// Gives the replica the files that its next process starts with.
+    pub(crate) async fn provide_files(&self, order: &DesiredPlacement) -> Result<(), ProcessEnd> {
+        self.files
+            .directory
+            .claim(order)
+            .await
+            .map_err(ProcessEnd::not_started)?;
+        let source = self
+            .files
+            .directory
+            .source(order)
+            .await
+            .ok_or(ProcessEnd::Ordered)?;
+        let spec = order.spec.clone();
+        let cancelled = blocking(move || volumes::cancel_restores(&spec)).await;
+        cancelled.map_err(|error| ProcessEnd::not_started(format!("cannot prepare its volumes: {error}")))?;
+        let owner = self.provide_user(order).await?;
+        self.files.checkpoint.give_to(owner).await.map_err(|error| {
+            ProcessEnd::not_started(format!("cannot give the agent access to its checkpoint: {error}"))
+        })?;
+        Box::pin(self.files.directory.prepare(order, source, owner)).await?;
+        self.seed_kept_files(order, owner)
+            .await
+            .map_err(ProcessEnd::not_started)
+    }
+
     /// Starts a process, and stays with it to its end.
     pub(crate) async fn start(
         &self,
@@ -51,32 +91,8 @@ impl Actor {
         if let Err(words) = Scope::of(&order.spec) {
             return ProcessEnd::not_started(words);
         }
-        if let Err(why) = self.files.directory.claim(order).await {
-            return ProcessEnd::not_started(why);
-        }
-        let Some(keep) = self.files.directory.is_current(order).await else {
-            return ProcessEnd::Ordered;
-        };
-        let (services, home, spec) = (self.context.facilities.clone(), self.home(), order.spec.clone());
-        let prepared = blocking(move || {
-            volumes::cancel_restores(&spec)
-                .map_err(|error| format!("cannot prepare its volumes: {error}"))?;
-            services.separation.prepare(&home, spec.user.as_deref())
-        });
-        let owner = match prepared.await {
-            Ok(place) => place.confinement.user,
-            Err(why) => return ProcessEnd::not_started(why),
-        };
-        if let Err(error) = self.files.checkpoint.give_to(owner).await {
-            return ProcessEnd::not_started(format!(
-                "cannot give the agent access to its checkpoint: {error}"
-            ));
-        }
-        if let Err(end) = Box::pin(self.files.directory.prepare(order, keep, owner)).await {
+        if let Err(end) = self.provide_files(order).await {
             return end;
-        }
-        if let Err(why) = self.seed_kept_files(order, owner).await {
-            return ProcessEnd::not_started(why);
         }
         // This looks for the program, which may be among the restored files.
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
@@ -104,13 +120,10 @@ impl Actor {
         }
     }
 
-    /// Finds out whether a process could be started, and starts none.
-    ///
-    /// # Errors
-    /// Why not, for a person to act on.
-    pub(super) async fn try_start(&self, order: &DesiredPlacement) -> Result<(), String> {
+    /// Finds out whether a process could be started, and copies its files. It starts none.
+    pub(super) async fn try_start(&self, order: &DesiredPlacement) -> Result<(), ProcessEnd> {
         let (context, who, mut asked) = (self.context.clone(), self.who(order), order.clone());
-        // Kept files arrive only after the cutover, so the bundle stands in for them.
+        // Kept files are laid over the code only after the cutover, so the bundle stands in for them.
         if order.spec.keeps_files() {
             let spec = Arc::make_mut(&mut asked.spec);
             spec.files = None;
@@ -118,9 +131,20 @@ impl Actor {
                 .iter_mut()
                 .for_each(|bundles| bundles.writable = false);
         }
-        let tried = blocking(move || Setup::ready(&context, who, &asked, 0).map(drop)).await;
+        let tried = blocking(move || {
+            let (setup, _) = Setup::without_program(&context, who, &asked, 0)?;
+            // The program may be in a part, which only the replica's own copy of the code has.
+            let is_in_code = asked.spec.has_code_parts() && asked.spec.command.contains('/');
+            if is_in_code {
+                return Ok(());
+            }
+            setup.launch.of_spec(&asked.spec).map(drop)
+        });
+        let tried = tried.await;
         self.context.facilities.clone().take_back(self.id).await;
-        tried
+        tried.map_err(ProcessEnd::not_started)?;
+        let owner = self.provide_user(order).await?;
+        Box::pin(self.files.directory.preload(order, owner)).await
     }
 
     /// Stays with a process of an earlier start of the runner to its end.

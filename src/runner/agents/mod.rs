@@ -16,5 +16,5 @@ mod readiness;
 mod record;
 mod reload;
 pub(super) mod removal;
-mod setup;
+pub(crate) mod setup;
 pub(super) mod supervisor;

@@ -13,12 +13,12 @@
 //! process is being stopped is handled after the process has exited, and a placement waits for any earlier placement of its
 //! replica. Two epochs of a replica therefore run concurrently only if a migration allows it.
 //!
-//! The target of a migration has no epoch yet. It fetches what it needs, and reports that it is running once it is ready to take
+//! The target of a migration has no epoch yet. It fetches what it needs, including the latest save, and reports that it is running once it is ready to take
 //! over. A standby process is already started at that point, and continues under the epoch of the cutover.
 //!
 //! After three crashes in five minutes the task gives up, and the managers reschedule the replica elsewhere.
 
-use std::{ops::Deref, sync::Arc, time::Duration};
+use std::{future::pending, ops::Deref, sync::Arc, time::Duration};
 
 use tokio::{
     task::JoinHandle,
@@ -146,7 +146,7 @@ impl Actor {
                 TargetState::Stop => self.report_stopped(&order).await,
                 TargetState::Leave => break,
             }
-            self.dismissed(&order).await;
+            self.idle(&order, pending()).await;
         }
         if self.orders.borrow().want == TargetState::Leave {
             self.context.facilities.clone().vacate(self.id).await;
@@ -272,9 +272,8 @@ impl Actor {
             let mut reason = Reason::from(format!("{words}; starts again in {:.1} s", pause.as_secs_f64()));
             reason.details.last_exit = Some(code);
             self.report_reason(order, AgentState::Starting, reason, restarts);
-            tokio::select! {
-                () = sleep(pause) => {}
-                () = self.dismissed(order) => return,
+            if !self.idle(order, sleep(pause)).await {
+                return;
             }
         }
     }
@@ -284,11 +283,12 @@ impl Actor {
         let tried = match self.provided(order, 0).await {
             Ok(Some((latest, _bundles))) => self.try_start(&latest).await,
             Ok(None) => return,
-            Err(why) => Err(why),
+            Err(why) => Err(ProcessEnd::not_started(why)),
         };
         match tried {
             Ok(()) => self.report(order, AgentState::Running, "ready to take over".into(), 0),
-            Err(why) => self.report(order, AgentState::Failed, why, 0),
+            Err(ProcessEnd::Itself { words, .. }) => self.report(order, AgentState::Failed, words, 0),
+            Err(_) => {}
         }
     }
 
@@ -320,7 +320,7 @@ impl Actor {
     ///
     /// # Errors
     /// Why a bundle cannot be used in this container.
-    async fn provided(
+    pub(crate) async fn provided(
         &self,
         order: &DesiredPlacement,
         restarts: u32,

@@ -25,6 +25,13 @@ pub(crate) fn remove(placement: &Path) -> io::Result<()> {
     }
 }
 
+/// Removes a directory that is inside one of an agent's. `trash` is an unused name in a directory of the runner's. Blocks.
+pub(crate) fn discard(dir: &Path, trash: &Path) -> io::Result<()> {
+    fs::create_dir(trash)?;
+    fs::rename(dir, trash.join("old"))?;
+    remove(trash)
+}
+
 /// What is moved up may be found by this look, or by the next one.
 fn remove_once(placement: &Path) -> io::Result<()> {
     for entry in fs::read_dir(placement)? {

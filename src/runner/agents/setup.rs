@@ -2,22 +2,38 @@
 //!
 //! A process that is taken up gets the same again from its record, and nothing that it has is changed.
 
-use std::{io, os::unix::fs::symlink, sync::Arc};
+use std::{
+    fs::DirBuilder,
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use super::{
-    context::AgentContext, dirs::passable, free_port, inputs::InputFiles, local_api,
-    placement::DesiredPlacement, record::Record,
+    context::AgentContext,
+    dirs::passable,
+    free_port,
+    inputs::InputFiles,
+    local_api,
+    placement::{DesiredPlacement, TargetState},
+    record::Record,
 };
 use crate::{
     connection::reason::Reason,
     files::{
+        disk::ownership::give,
         image,
         kept::{self, local_checkpoint},
         layout,
-        store::CHECKPOINT_FILE,
+        store::{CHECKPOINT_FILE, TMP},
     },
     http::Listener,
-    isolation::{account::Account, gpus},
+    isolation::{
+        account::Account,
+        gpus,
+        user_db::{User, user_name},
+    },
     liveness::boot_instant::BootInstant,
     model::{AgentSpec, OutputPolicy},
     process::{
@@ -31,6 +47,8 @@ use crate::{
 
 /// The variable that tells a web application where to listen.
 const PORT: &str = "PORT";
+
+const TMPDIR: &str = "TMPDIR";
 
 /// What one process has.
 pub(crate) struct Setup {
@@ -56,7 +74,8 @@ impl Setup {
         restarts: u32,
     ) -> Result<(Self, Listener, Launch, Wiring), String> {
         let (id, dirs) = (who.placement, &context.facilities.dirs);
-        let (setup, listener, launch) = Self::ready(context, who, order, restarts)?;
+        let (setup, listener) = Self::without_program(context, who, order, restarts)?;
+        let launch = setup.launch.of_spec(&order.spec)?;
         // In this order no record ever stands beside the ending of the process before it.
         let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
         setup.record.save(&dirs.home(id)).map_err(failed)?;
@@ -64,16 +83,16 @@ impl Setup {
         Ok((setup, listener, launch, Wiring::Tether(tether, dirs.log(id))))
     }
 
-    /// All of [`Self::fresh`] that leaves no record of a process. Blocks.
+    /// All of [`Self::fresh`] that neither looks for the program nor leaves a record of a process. Blocks.
     ///
     /// # Errors
     /// Why it can't be started, for a person to act on.
-    pub(crate) fn ready(
+    pub(crate) fn without_program(
         context: &AgentContext,
         who: AgentIdentity,
         order: &DesiredPlacement,
         restarts: u32,
-    ) -> Result<(Self, Listener, Launch), String> {
+    ) -> Result<(Self, Listener), String> {
         let (id, spec) = (who.placement, &order.spec);
         let gpus = context.facilities.gpus.take(id, spec.resources.gpus);
         let record = Record {
@@ -98,8 +117,7 @@ impl Setup {
         let (mut setup, listener) = Self::of(context, who, order, record)?;
         setup.record.oom_kills = setup.launch.options.limit.oom_kills();
         setup.files.provide(spec, &order.inputs)?;
-        let launch = setup.launch.of_spec(spec)?;
-        Ok((setup, listener, launch))
+        Ok((setup, listener))
     }
 
     /// For the process of a record. Blocks.
@@ -113,9 +131,11 @@ impl Setup {
         mut record: Record,
     ) -> Result<(Self, Listener), String> {
         let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);
-        let mut place = facilities
-            .separation
-            .prepare(&facilities.dirs.home(id), spec.user.as_deref())?;
+        let mut place = facilities.separation.prepare(
+            &facilities.dirs.home(id),
+            spec.user.as_deref(),
+            facilities.state.user_of(who.replica),
+        )?;
         record.own_user = place.own_user;
         let files = InputFiles {
             dir: facilities.dirs.memory(id),
@@ -140,13 +160,21 @@ impl Setup {
             spec.has_state_dir()
                 .then(|| ("QUORATE_STATE_DIR".into(), state_dir.clone().into())),
         );
-        let mut registered_home = place.dir.clone();
         if spec.keeps_home() {
-            // A user is unregistered by the placement that has its home, so that path stays in the placement's directory.
-            (place.dir, registered_home) = (kept_dir.join(kept::HOME), home.join(kept::HOME));
-            if !registered_home.is_symlink() {
-                symlink(&place.dir, &registered_home).map_err(failed)?;
-            }
+            place.dir = kept_dir.join(kept::HOME);
+        }
+        // These are the processes that may record a path, and have it after a move.
+        let is_lasting = spec.has_saves() && order.want != TargetState::Prepare;
+        let view = facilities.view.clone().filter(|_| is_lasting);
+        let scratch = if is_lasting {
+            facilities.state.parent(&home, who.replica)
+        } else {
+            home.clone()
+        };
+        // A program with privileges or with a container of its own may switch to a user that could not enter it.
+        if place.confinement.unprivileged && !spec.has_own_containers() && !spec.env.contains_key(TMPDIR) {
+            let dir = provide_private(&scratch.join(TMP), files.owner).map_err(failed)?;
+            env.insert(0, (TMPDIR.into(), dir.into()));
         }
         if !record.gpus.is_empty() {
             env.extend(
@@ -163,10 +191,22 @@ impl Setup {
         if let Some(home) = named.and_then(Account::home) {
             env.insert(0, ("HOME".into(), home.into()));
         }
-        if let Some((users, user)) = facilities.users.zip(place.own_user) {
-            users.add(user, &registered_home);
+        // The user of a move's target is registered at its start, with the home that it then has.
+        if let Some((users, id)) = facilities
+            .users
+            .zip(place.own_user)
+            .filter(|_| order.want != TargetState::Prepare)
+        {
+            let shown = view.as_ref().map(|view| view.show(place.dir.as_os_str()));
+            users.add(&User {
+                id,
+                name: user_name(who.replica),
+                home: shown.as_ref().map_or(&place.dir, Path::new),
+                placement: &home,
+            });
         }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
+        launch.options.view = view;
         if is_told_port(spec) && launch.variable(PORT).is_none() {
             let port = record.chosen_port.or(spec.ports.first().copied());
             launch
@@ -182,7 +222,7 @@ impl Setup {
         facilities.export.add_variables(&labels(who, order), &mut launch);
         facilities
             .bundles
-            .configure(spec, &home, &state_dir, files.owner, &mut launch)?;
+            .configure(spec, [&home, &state_dir, &scratch], files.owner, &mut launch)?;
         if let Some(dir) = facilities.inherited.dir_of_default_command(spec) {
             launch.dir = dir;
         }
@@ -248,6 +288,13 @@ pub(super) fn labels(who: AgentIdentity, order: &DesiredPlacement) -> LogLabels 
         placement: who.placement,
         container: who.container,
     }
+}
+
+/// Creates a directory that only the agent's user can enter, in one of the runner's.
+fn provide_private(dir: &Path, owner: Option<Account>) -> io::Result<PathBuf> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    give(dir, owner)?;
+    Ok(dir.into())
 }
 
 /// Whether the runner provides `$PORT`, if nothing else sets it.

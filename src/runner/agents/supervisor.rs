@@ -219,6 +219,7 @@ impl Supervisor {
             replica,
             orders: receiver,
             context: self.context.clone(),
+            is_muted: false.into(),
         });
         let actor = Actor {
             files: ReplicaFiles::new(&assignment),

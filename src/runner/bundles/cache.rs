@@ -16,13 +16,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::download::{FetchError, download};
+use super::{
+    access,
+    code::Code,
+    download::{FetchError, download},
+};
 use crate::{
     agents::{dirs::passable, removal},
     archive::{self, Kind},
     blocking,
     machine::boot_id,
-    model::{BundleId, digest::Digest, error_chain},
+    model::{BundleId, Bundles, digest::Digest, error_chain},
     security::files::AGENTS_DIR,
     streams::uplink::Uplink,
 };
@@ -64,6 +68,8 @@ impl Drop for Hold {
 #[derive(Debug)]
 pub(crate) struct BundleCache {
     dir: PathBuf,
+    /// Whether agents have their own users, so that each bundle can be closed to the others.
+    is_private: bool,
     entries: Mutex<BTreeMap<BundleId, Arc<Entry>>>,
 }
 
@@ -89,10 +95,11 @@ pub fn remove_bundles(data: &Path) {
 
 impl BundleCache {
     /// Takes over the complete bundles in `dir`, unless the machine has restarted since they were written. Blocks.
-    pub(crate) fn open(dir: PathBuf) -> Self {
+    pub(crate) fn open(dir: PathBuf, is_private: bool) -> Self {
         let is_trusted = fs::read_to_string(dir.join(BOOT_ID)).is_ok_and(|written| written == boot_id());
         let cache = Self {
             dir,
+            is_private,
             entries: Mutex::default(),
         };
         for entry in fs::read_dir(&cache.dir).into_iter().flatten().flatten() {
@@ -112,6 +119,20 @@ impl BundleCache {
     /// The directory that a bundle has once it is fetched.
     pub(crate) fn path(&self, id: BundleId) -> PathBuf {
         self.dir.join(id.to_string())
+    }
+
+    /// The code of some bundles that are fetched. Blocks.
+    pub(crate) fn code(&self, bundles: &Bundles) -> Code {
+        Code::of(bundles, |id| self.path(id))
+    }
+
+    /// Closes all bundles to a user whose placement has ended. Blocks.
+    pub(crate) fn revoke(&self, user: u32) {
+        let ids = Vec::from_iter(self.entries().keys().copied());
+        for id in ids {
+            // It may not be unpacked, or have no ACL.
+            let _ = access::revoke(&self.path(id), user);
+        }
     }
 
     pub(crate) fn hold(&self, id: BundleId) -> Hold {
@@ -145,9 +166,10 @@ impl BundleCache {
             }
             let prefix = downloaded?;
             let held = (hold.clone(), turn);
+            let is_private = self.is_private;
             blocking(move || {
                 let _held = held;
-                install(id, &path, &prefix)
+                install(id, &path, &prefix, is_private)
             })
             .await
         };
@@ -196,7 +218,7 @@ fn prepare(dir: &Path) -> io::Result<()> {
 /// Verifies a downloaded archive, and unpacks it to `path`. The archive is deleted in any case. Blocks.
 ///
 /// `prefix` is the digest of the bytes that were hashed during the download.
-fn install(id: BundleId, path: &Path, prefix: &Digest) -> Result<(), FetchError> {
+fn install(id: BundleId, path: &Path, prefix: &Digest, is_private: bool) -> Result<(), FetchError> {
     let (download, unpacking) = (path.with_extension("download"), path.with_extension("unpacking"));
     let install = || {
         let file = File::open(&download).map_err(FetchError::disk)?;
@@ -208,6 +230,9 @@ fn install(id: BundleId, path: &Path, prefix: &Digest) -> Result<(), FetchError>
             return Err(FetchError::Temporary("the download is corrupt".into()));
         }
         unpacked.map_err(|error| FetchError::Permanent(error_chain(&error)))?;
+        if is_private {
+            access::close(&unpacking).map_err(FetchError::disk)?;
+        }
         fs::rename(&unpacking, path).map_err(FetchError::disk)
     };
     let installed = install();
@@ -228,7 +253,7 @@ mod tests {
     fn filled(dir: &Path, count: u8) -> BundleCache {
         prepare(dir).unwrap();
         (0..count).for_each(|n| fs::create_dir(dir.join(id(n).to_string())).unwrap());
-        BundleCache::open(dir.to_owned())
+        BundleCache::open(dir.to_owned(), false)
     }
 
     #[test]
@@ -239,7 +264,7 @@ mod tests {
         for byte in [0_u8, 1] {
             fs::write(path.with_extension("download"), [byte; 1024]).unwrap();
             assert!(matches!(
-                install(id(0), &path, &Digest::default()),
+                install(id(0), &path, &Digest::default(), false),
                 Err(FetchError::Temporary(_))
             ));
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -266,10 +291,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = filled(dir.path(), 1).path(id(0));
         fs::create_dir(path.with_extension("unpacking")).unwrap();
-        BundleCache::open(dir.path().to_owned());
+        BundleCache::open(dir.path().to_owned(), false);
         assert!(path.exists() && !path.with_extension("unpacking").exists());
         fs::write(dir.path().join(BOOT_ID), "earlier").unwrap();
-        BundleCache::open(dir.path().to_owned());
+        BundleCache::open(dir.path().to_owned(), false);
         assert!(!path.exists());
     }
 }

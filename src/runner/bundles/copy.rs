@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::kept_files::KeptFiles;
+use super::{code::Code, kept_files::KeptFiles};
 use crate::{agents::removal, files::disk::ownership::give, isolation::account::Account, machine::boot_id};
 
 /// Larger files, such as models, are shared with the bundle and stay read-only. So are the files in [`PACKAGES`].
@@ -29,9 +29,9 @@ pub(crate) fn existing(home: &Path) -> Option<PathBuf> {
         .then(|| home.join(COPY))
 }
 
-/// Returns the copy of `bundle` in a placement's directory, and makes it if there is none. Blocks.
+/// Returns the copy of `code` in a placement's directory, and makes it if there is none. Blocks.
 pub(super) fn provide(
-    bundle: &Path,
+    code: &Code,
     home: &Path,
     kept: KeptFiles<'_>,
     owner: Option<Account>,
@@ -44,9 +44,19 @@ pub(super) fn provide(
         removal::remove(&copy)?;
     }
     DirBuilder::new().mode(0o700).create(&copy)?;
-    for one in fs::read_dir(bundle)? {
-        let name = one?.file_name();
-        entry(&bundle.join(&name), &copy.join(name), owner, &|| false)?;
+    let mut pending = vec![PathBuf::new()];
+    while let Some(dir) = pending.pop() {
+        for path in code.list(&dir)?.iter().map(|name| dir.join(name)) {
+            let from = code.locate(&path);
+            // Any other directory may have parts in it.
+            if from.symlink_metadata()?.is_dir() && !path.ends_with(PACKAGES) {
+                DirBuilder::new().mode(0o755).create(copy.join(&path))?;
+                give(&copy.join(&path), owner)?;
+                pending.push(path);
+            } else {
+                entry(&from, &copy.join(path), owner, &|| false)?;
+            }
+        }
     }
     kept.link(&copy, |path| give(path, owner))?;
     give(&copy, owner)?;
@@ -107,7 +117,8 @@ mod tests {
             paths: &[],
             state_dir: home,
         };
-        let copy = provide(bundle, home, kept, None).unwrap();
+        let code = Code::whole(crate::model::BundleId(crate::model::BlobId([0; 32])), bundle);
+        let copy = provide(&code, home, kept, None).unwrap();
         let found = |name| {
             fs::metadata(copy.join(name))
                 .map(|file| (file.mode() & 0o777, file.nlink()))
@@ -120,10 +131,10 @@ mod tests {
         fs::write(copy.join("alias"), "new").unwrap();
         let read = |dir: &Path| fs::read_to_string(dir.join("data.db")).unwrap();
         assert_eq!(
-            [read(&provide(bundle, home, kept, None).unwrap()), read(bundle)],
+            [read(&provide(&code, home, kept, None).unwrap()), read(bundle)],
             ["new", "old"]
         );
         fs::write(home.join("code.boot-id"), "earlier").unwrap();
-        assert_eq!(read(&provide(bundle, home, kept, None).unwrap()), "old");
+        assert_eq!(read(&provide(&code, home, kept, None).unwrap()), "old");
     }
 }

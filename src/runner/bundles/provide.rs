@@ -5,10 +5,12 @@ use std::{ffi::OsString, future::pending, path::Path, sync::Arc, time::Duration}
 use tokio::time::{Instant, sleep};
 
 use super::{
+    access,
     cache::{BundleCache, Hold},
     copy,
     download::FetchError,
     kept_files::KeptFiles,
+    venv,
 };
 use crate::{
     agents::{
@@ -19,6 +21,7 @@ use crate::{
     files::{
         kept,
         remote::{PAUSES, transfer::hear},
+        store::VENV,
     },
     isolation::account::Account,
     model::{
@@ -35,7 +38,13 @@ const PREFETCH_RETRIES: Duration = Duration::from_secs(60);
 
 async fn fetch_all(services: &RunnerServices, holds: &[Hold]) -> Result<(), FetchError> {
     for hold in holds {
-        services.bundles.fetch(&services.uplink, hold).await?;
+        let mut fetched = services.bundles.fetch(&services.uplink, hold).await;
+        // The disk may be full of cached directories.
+        let store = services.state.clone();
+        if matches!(fetched, Err(FetchError::Permanent(_))) && blocking(move || store.trim(u64::MAX)).await {
+            fetched = services.bundles.fetch(&services.uplink, hold).await;
+        }
+        fetched?;
     }
     Ok(())
 }
@@ -147,21 +156,27 @@ impl BundleCache {
         ids.into_iter().map(|id| self.hold(id)).collect()
     }
 
-    /// Sets the working directory and the variables of a process that runs from bundles. Blocks.
+    /// Sets the working directory and the variables of a process that runs from bundles. `scratch` is the directory for
+    /// its virtual environment. Blocks.
     ///
     /// # Errors
     /// When the code cannot be copied into `home`, the placement's directory.
     pub(crate) fn configure(
         &self,
         spec: &AgentSpec,
-        home: &Path,
-        state_dir: &Path,
+        [home, state_dir, scratch]: [&Path; 3],
         owner: Option<Account>,
         launch: &mut Launch,
     ) -> Result<(), String> {
         let Some(bundles) = &spec.bundles else {
             return Ok(());
         };
+        if let Some(owner) = owner {
+            let granted = bundles
+                .ids()
+                .try_for_each(|id| access::grant(&self.path(id), owner.user));
+            granted.map_err(|error| format!("cannot give it access to its code: {error}"))?;
+        }
         let mut code = self.path(bundles.code);
         if spec.keeps_code() {
             code = state_dir.with_file_name(kept::FILES).join(kept::CODE);
@@ -170,7 +185,7 @@ impl BundleCache {
                 paths: &bundles.kept_files,
                 state_dir,
             };
-            code = copy::provide(&code, home, kept, owner).map_err(|error| {
+            code = copy::provide(&self.code(bundles), home, kept, owner).map_err(|error| {
                 format!("cannot copy the code: {error}; free disk space, or set `writable = false` in quorate.toml")
             })?;
         }
@@ -180,7 +195,16 @@ impl BundleCache {
             .map_or_else(|| code.clone(), |dir| code.join(dir));
         launch.env.push(("QUORATE_CODE_DIR".into(), code.into()));
         if let Some(dependencies) = bundles.dependencies.map(|id| self.path(id)) {
-            prepend(launch, "PATH", &dependencies.join("bin"));
+            let mut prefix = scratch.join(VENV);
+            let path = launch.variable("PATH").cloned().unwrap_or_default();
+            if venv::provide(&dependencies, &prefix, &path)
+                .map_err(|error| format!("cannot create its virtual environment: {error}"))?
+            {
+                launch.env.push(("VIRTUAL_ENV".into(), prefix.clone().into()));
+            } else {
+                prefix.clone_from(&dependencies);
+            }
+            prepend(launch, "PATH", &prefix.join("bin"));
             prepend(launch, "PYTHONPATH", &dependencies.join("python"));
             launch.env.push(("QUORATE_DEPS_DIR".into(), dependencies.into()));
         }

@@ -36,6 +36,8 @@ pub(crate) struct InspectionSettings {
     pub state: Arc<crate::files::store::StateStore>,
     pub spawner: Spawner,
     pub separation: Isolator,
+    /// See [`HostInfo::other_path`].
+    pub other_path: Option<String>,
     pub boot: u64,
     /// The capabilities that the configuration declares.
     pub declared: Vec<String>,
@@ -124,6 +126,7 @@ impl InspectionSettings {
             declared: self.declared.clone(),
             machine: self.machine.clone().or(read.machine.clone()),
             separation: self.separation.told.clone(),
+            other_path: self.other_path.clone(),
             ..read
         };
         // A manager would cut the same, and complain.

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | [`disk`] | opens, syncs and hands over an agent's files without following links |
 //! | [`kept`] | describes what is saved besides the state directory: code, home and volumes |
-//! | [`store`] | places the directories in the data directory, each with a marker that names its save |
+//! | [`store`] | places the directories in the data directory, each with a marker that names its save, and caches the unused ones |
 //! | [`sync`] | holds output until a save has the writes before it |
 //! | [`status`] | remembers a placement's latest save, and why the next one fails |
 //! | [`changes`] | finds the files that may have changed |
@@ -19,7 +19,7 @@
 //! | [`remote`] | transfers checkpoints, and reads saves from the managers |
 //! | [`cut`] | reads the changed files into a consistent delta |
 //! | [`send`] | decides when to save, and sends the delta |
-//! | [`restore`] | downloads a save, and unpacks it |
+//! | [`restore`] | downloads what a directory lacks of a save, and writes it |
 //! | [`layout`] | lays the restored files over the bundle's code |
 //! | [`image`] | lays them over the files of the container's image |
 //! | [`checkpoint`] | provides `$QUORATE_CHECKPOINT`, and the checkpoint of the local API |
@@ -88,6 +88,7 @@ impl ReplicaFiles {
         let restorer = Restorer {
             assignment: assignment.clone(),
             status: status.clone(),
+            written: Default::default(),
         };
         Self {
             schedule: Schedule {

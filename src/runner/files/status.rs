@@ -20,7 +20,7 @@ struct Known {
     hidden: Option<Checkpoint>,
     owner: Option<Account>,
     /// Why saves of the state directory cost more than usual.
-    note: Option<&'static str>,
+    note: Option<String>,
 }
 
 /// Shared by everything that saves or restores a placement's files.
@@ -105,13 +105,13 @@ impl SaveStatus {
         self.known().hidden = Some(save);
     }
 
-    /// Why saves cost more than usual, as a clause of the replica's reason.
-    pub(crate) fn note(&self) -> Option<&'static str> {
-        self.known().note
+    /// Why saves cost more than usual or what they leave out, as a clause of the replica's reason.
+    pub(crate) fn note(&self) -> Option<String> {
+        self.known().note.clone()
     }
 
-    pub(crate) fn set_note(&self, note: Option<&'static str>) {
-        if std::mem::replace(&mut self.known().note, note) != note {
+    pub(crate) fn set_note(&self, note: Option<String>) {
+        if std::mem::replace(&mut self.known().note, note.clone()) != note {
             self.unsaved.send_modify(|_| {});
         }
     }

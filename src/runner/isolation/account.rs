@@ -18,6 +18,13 @@ pub(crate) struct Account {
 }
 
 impl Account {
+    pub(crate) fn of_runner() -> Self {
+        Self {
+            user: nix::unistd::Uid::effective().as_raw(),
+            group: nix::unistd::Gid::effective().as_raw(),
+        }
+    }
+
     /// A user with a group of its own.
     pub(super) fn alone(id: u32) -> Self {
         Self { user: id, group: id }

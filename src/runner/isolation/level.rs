@@ -4,6 +4,8 @@
 //! directory. This ownership is the only record of the assignment, and a restarted runner reads it from there. The parent
 //! directories belong to the runner; other users can traverse them but not list them. Isolation features that are unavailable
 //! are reported in the container's record.
+//!
+//! A replica that still has files here gets their user again if it is free, so that a restart need not change their owner.
 
 use std::{
     collections::BTreeSet,
@@ -25,6 +27,10 @@ use super::{
 };
 use crate::{
     config::{AgentsConfig, SeparationLevel},
+    files::{
+        disk::{DIR, entries},
+        store::REPLICAS,
+    },
     model,
     process::stray,
 };
@@ -105,11 +111,16 @@ impl Isolator {
         self.confinement(self.users.as_ref().map(|users| Account::alone(users.ids.start)))
     }
 
-    /// Makes a placement's directory ready for an agent, whose spec may ask for a user. Blocks.
+    /// Makes a placement's directory ready for an agent, whose spec may ask for a user. `previous` owns the replica's files. Blocks.
     ///
     /// # Errors
     /// Why it can't be had, for a person to act on.
-    pub(crate) fn prepare(&self, placement: &Path, asked: Option<&str>) -> Result<Workplace, String> {
+    pub(crate) fn prepare(
+        &self,
+        placement: &Path,
+        asked: Option<&str>,
+        previous: Option<u32>,
+    ) -> Result<Workplace, String> {
         let failed = |error: io::Error| format!("cannot prepare {}: {error}", placement.display());
         let asked = asked.map(|asked| self.named(asked)).transpose()?;
         let dir = placement.join(WORK);
@@ -133,7 +144,7 @@ impl Isolator {
                 (user, None)
             }
             None => {
-                let own = users.give(&dir).map_err(failed)?;
+                let own = users.give(&dir, previous).map_err(failed)?;
                 (Account::alone(own), Some(own))
             }
         };
@@ -164,6 +175,21 @@ impl Isolator {
         Err(format!("cannot run as user `{asked}` in this container: {why}"))
     }
 
+    /// The user that only the processes of a placement have. Blocks.
+    pub(crate) fn user_of(&self, placement: &Path) -> Option<u32> {
+        let owner = fs::symlink_metadata(placement.join(WORK)).ok()?.uid();
+        self.users.as_ref()?.ids.contains(&owner).then_some(owner)
+    }
+
+    /// Records that the placement of a user is gone, with all of its processes.
+    pub(crate) fn release(&self, user: u32) {
+        if let Some(users) = &self.users {
+            let mut taken = users.taken.lock().unwrap_or_else(PoisonError::into_inner);
+            taken.users.remove(&user);
+            taken.reserved.insert(user);
+        }
+    }
+
     /// The users that placements of this runner have for themselves. Blocks.
     pub(crate) fn users_in(&self, home: &Path) -> BTreeSet<u32> {
         let users = self.users.as_ref();
@@ -189,6 +215,8 @@ struct Users {
 #[derive(Debug, Default)]
 struct Taken {
     users: BTreeSet<u32>,
+    /// The owners of replicas' files, which only those replicas may get.
+    reserved: BTreeSet<u32>,
     looked: Option<Instant>,
 }
 
@@ -233,7 +261,7 @@ impl Users {
     }
 
     /// Gives a directory to a user that has nothing else, unless it has one already.
-    fn give(&self, work: &Path) -> io::Result<u32> {
+    fn give(&self, work: &Path, previous: Option<u32>) -> io::Result<u32> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let owner = fs::symlink_metadata(work)?.uid();
         if self.ids.contains(&owner) {
@@ -246,13 +274,19 @@ impl Users {
             let table = read_table(PASSWD);
             taken.users.extend(Account::all(&table).map(|known| known.user));
             taken.users.extend(self.given(home));
+            let replicas = entries(&home.join(REPLICAS));
+            let owners = replicas.filter_map(|entry| Some(entry.join(DIR).symlink_metadata().ok()?.uid()));
+            taken.reserved = owners.collect();
             taken.looked = Some(Instant::now());
         }
         let agents = self.ids.start + 1..self.ids.end;
         // By chance: what an agent has left elsewhere is not the next one's.
         let from = rand::random_range(agents.clone());
-        let user = (from..agents.end)
-            .chain(agents.start..from)
+        let others = (from..agents.end).chain(agents.start..from);
+        let user = previous
+            .filter(|id| agents.contains(id))
+            .into_iter()
+            .chain(others.filter(|id| !taken.reserved.contains(id)))
             .find(|id| !taken.users.contains(id))
             .ok_or_else(|| io::Error::other("all user IDs for agents are in use"))?;
         lchown(work, Some(user), Some(user))?;
@@ -323,7 +357,10 @@ mod tests {
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let closed = Isolator::find(&AgentsConfig::default(), &home);
         assert!(!closed.told.own_users && closed.told.unprivileged && !closed.told.reason.is_empty());
-        assert_eq!(closed.prepare(&home.join("p-1"), None).unwrap().own_user, None);
+        assert_eq!(
+            closed.prepare(&home.join("p-1"), None, None).unwrap().own_user,
+            None
+        );
     }
 
     #[test]
@@ -337,7 +374,7 @@ mod tests {
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let users = |found: &Isolator| {
             placements.each_ref().map(|placement| {
-                let place = found.prepare(placement, None).unwrap();
+                let place = found.prepare(placement, None, None).unwrap();
                 assert_eq!(fs::metadata(&place.dir).unwrap().mode() & 0o777, 0o700);
                 assert_eq!(place.confinement.user, place.own_user.map(Account::alone));
                 place.own_user
@@ -362,7 +399,7 @@ mod tests {
 
     fn prepare_as(dir: &Path, user: &str) -> Result<Workplace, String> {
         let home = dir.join("data/agents");
-        Isolator::find(&AgentsConfig::default(), &home).prepare(&home.join("p-1"), Some(user))
+        Isolator::find(&AgentsConfig::default(), &home).prepare(&home.join("p-1"), Some(user), None)
     }
 
     fn assert_refused(dir: &Path, user: &str, words: &str) {

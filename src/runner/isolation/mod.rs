@@ -8,3 +8,4 @@ pub(super) mod level;
 pub(super) mod limits;
 pub(super) mod memory_watch;
 pub(super) mod user_db;
+pub(crate) mod view;

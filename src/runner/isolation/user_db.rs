@@ -1,6 +1,8 @@
-//! Registers each agent's own user and group as `agent-UID`, so that `getpwuid` finds them. Everything here blocks.
+//! Registers each agent's own user and group, so that `getpwuid` finds them. Everything here blocks.
 //!
-//! An entry lasts as long as its home directory, so entries that a crashed runner left behind are removed by the next one.
+//! The name and the home are the replica's in every container, because programs record them. Only the number differs.
+//!
+//! An entry lasts as long as its placement's directory, so entries that a crashed runner left behind are removed by the next one.
 //! Failures are logged and do not stop the agent, because most programs never look their user up.
 
 use std::{
@@ -18,9 +20,38 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use serde_json::{Value, json};
 
 use super::account::{GROUP, PASSWD, read_table};
+use crate::{
+    files::disk::{entries, ignore_absent},
+    model::ReplicaId,
+};
 
 /// The full name of agents' users. Entries without it are never removed.
 const MARK: &str = "Quorate agent";
+
+/// What follows [`MARK`] before the placement's directory, which is the "other" field of passwd(5). Programs show only the first.
+const OTHER: &str = ",,,,";
+
+/// The name of a replica's own user and group.
+pub(crate) fn user_name(replica: ReplicaId) -> String {
+    format!("agent-{}-{}", replica.agent.0, replica.ordinal)
+}
+
+/// One user, with a group of the same name and number.
+pub(crate) struct User<'a> {
+    pub id: u32,
+    pub name: String,
+    /// As the program sees it.
+    pub home: &'a Path,
+    pub placement: &'a Path,
+}
+
+/// The directory with which an entry ends, if it is an agent's. Runners before version 0.5 used its home.
+fn placement_of<'a>(full_name: &'a str, home: &'a str) -> Option<&'a Path> {
+    match full_name.strip_prefix(MARK)? {
+        "" => Some(home.as_ref()),
+        rest => rest.strip_prefix(OTHER).map(Path::new),
+    }
+}
 
 /// The directory of user records that nss-systemd(8) reads.
 const DROP_INS: &str = "/run/userdb";
@@ -49,16 +80,21 @@ impl UserDb {
     }
 
     /// Adds a user and its group, unless they are there already.
-    pub(crate) fn add(self, id: u32, home: &Path) {
-        let home = home.to_str().filter(|home| !home.contains([':', '\n']));
-        update(|| match (self, home) {
-            (_, None) => Err(io::Error::other("`data_dir` is not a valid home directory")),
-            (Self::Files, Some(home)) => add_lines(id, home),
-            (Self::Systemd, Some(home)) => add_records(id, home),
+    pub(crate) fn add(self, user: &User<'_>) {
+        let [home, placement] =
+            [user.home, user.placement].map(|path| path.to_str().filter(|path| !path.contains([':', '\n'])));
+        update(|| {
+            let invalid = || io::Error::other("`data_dir` is not a valid home directory");
+            let (home, placement) = home.zip(placement).ok_or_else(invalid)?;
+            let full_name = format!("{MARK}{OTHER}{placement}");
+            match self {
+                Self::Files => add_lines(user, &full_name, home),
+                Self::Systemd => add_records(user, &full_name, home),
+            }
         });
     }
 
-    /// Removes the agents' users whose home directory matches.
+    /// Removes the agents' users whose placement's directory matches.
     pub(crate) fn remove(self, matches: &dyn Fn(&Path) -> bool) {
         update(|| match self {
             Self::Files => remove_lines(matches),
@@ -79,15 +115,15 @@ fn update(change: impl FnOnce() -> io::Result<()>) {
     }
 }
 
-fn group_line(id: &str) -> String {
-    format!("agent-{id}:x:{id}:")
+fn group_line(name: &str, id: &str) -> String {
+    format!("{name}:x:{id}:")
 }
 
 /// The user is added first and removed last, so that a crash never leaves a group without its user.
-fn add_lines(id: u32, home: &str) -> io::Result<()> {
+fn add_lines(User { id, name, .. }: &User<'_>, full_name: &str, home: &str) -> io::Result<()> {
     let (_lock, number) = (lock_tables()?, id.to_string());
-    let user = format!("agent-{id}:*:{id}:{id}:{MARK}:{home}:/bin/sh");
-    for (table, line) in [(PASSWD, user), (GROUP, group_line(&number))] {
+    let user = format!("{name}:*:{id}:{id}:{full_name}:{home}:/bin/sh");
+    for (table, line) in [(PASSWD, user), (GROUP, group_line(name, &number))] {
         let mut bytes = read_or_empty(table)?;
         if String::from_utf8_lossy(&bytes)
             .lines()
@@ -107,10 +143,10 @@ fn add_lines(id: u32, home: &str) -> io::Result<()> {
 fn remove_lines(matches: &dyn Fn(&Path) -> bool) -> io::Result<()> {
     let mut unwanted = BTreeSet::new();
     for line in read_table(PASSWD).lines() {
-        if let [_, _, id, _, MARK, home, _] = line.split(':').collect::<Vec<_>>()[..]
-            && matches(Path::new(home))
+        if let [name, _, id, _, full_name, home, _] = line.split(':').collect::<Vec<_>>()[..]
+            && placement_of(full_name, home).is_some_and(matches)
         {
-            unwanted.extend([line.to_owned(), group_line(id)].map(String::into_bytes));
+            unwanted.extend([line.to_owned(), group_line(name, id)].map(String::into_bytes));
         }
     }
     if unwanted.is_empty() {
@@ -167,52 +203,41 @@ fn replace(path: &str, bytes: &[u8]) -> io::Result<()> {
     write().inspect_err(|_| _ = fs::remove_file(&temporary))
 }
 
-fn add_records(id: u32, home: &str) -> io::Result<()> {
+/// The records have the number as their name, because two runners of a machine may briefly have the same replica.
+fn add_records(User { id, name, .. }: &User<'_>, full_name: &str, home: &str) -> io::Result<()> {
     if fs::create_dir(DROP_INS).is_ok() {
         fs::set_permissions(DROP_INS, Permissions::from_mode(0o755))?;
     }
-    let name = format!("agent-{id}");
     let group = json!({"groupName": name, "gid": id, "disposition": "dynamic"});
     let user = json!({
-        "userName": name, "uid": id, "gid": id, "realName": MARK, "homeDirectory": home,
+        "userName": name, "uid": id, "gid": id, "realName": full_name, "homeDirectory": home,
         "shell": "/bin/sh", "locked": true, "disposition": "dynamic",
     });
     for (kind, record) in [("user", user), ("group", group)] {
-        replace(
-            &format!("{DROP_INS}/{name}.{kind}"),
-            record.to_string().as_bytes(),
-        )?;
-        match symlink(format!("{name}.{kind}"), format!("{DROP_INS}/{id}.{kind}")) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
+        let path = format!("{DROP_INS}/{id}.{kind}");
+        if Path::new(&path).exists() {
+            continue;
         }
+        replace(&path, record.to_string().as_bytes())?;
+        let link = format!("{DROP_INS}/{name}.{kind}");
+        ignore_absent(fs::remove_file(&link))?;
+        symlink(format!("{id}.{kind}"), link)?;
     }
     Ok(())
 }
 
 fn remove_records(matches: &dyn Fn(&Path) -> bool) -> io::Result<()> {
-    let unwanted = |entry: fs::DirEntry| {
-        let name = entry.file_name().into_string().ok()?;
-        let id: u32 = name.strip_prefix("agent-")?.strip_suffix(".user")?.parse().ok()?;
-        let record: Value = serde_json::from_slice(&fs::read(entry.path()).ok()?).ok()?;
-        (record["realName"] == MARK && matches(Path::new(record["homeDirectory"].as_str()?))).then_some(id)
+    let is_unwanted = |path: &Path| {
+        let record: Value = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+        placement_of(record["realName"].as_str()?, record["homeDirectory"].as_str()?).map(matches)
     };
-    for id in fs::read_dir(DROP_INS)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(unwanted)
-    {
-        for kind in ["group", "user"] {
-            let (name, link) = (format!("agent-{id}.{kind}"), format!("{DROP_INS}/{id}.{kind}"));
-            if fs::read_link(&link).is_ok_and(|target| target == Path::new(&name)) {
-                fs::remove_file(link)?;
-            }
-            match fs::remove_file(Path::new(DROP_INS).join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
+    let users = entries(DROP_INS.as_ref()).filter(|path| path.extension().is_some_and(|kind| kind == "user"));
+    let mut unwanted = Vec::from_iter(users.filter(|path| is_unwanted(path) == Some(true)));
+    // A link goes first, because it is found only through its record.
+    unwanted.sort_by_key(|path| !path.is_symlink());
+    for path in unwanted {
+        ignore_absent(fs::remove_file(path.with_extension("group")))?;
+        ignore_absent(fs::remove_file(path))?;
     }
     Ok(())
 }

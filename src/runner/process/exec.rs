@@ -22,6 +22,7 @@ use nix::{
     sys::{
         prctl::{set_dumpable, set_pdeathsig},
         signal::{SigSet, Signal},
+        stat::{Mode, umask},
     },
     unistd::{Pid, close, getppid, setsid},
 };
@@ -29,7 +30,11 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{shim, shim_link::ShimExit, start_errors, stray::Mark};
 use crate::{
-    isolation::{confinement::Confinement, limits::Limit},
+    isolation::{
+        confinement::Confinement,
+        limits::Limit,
+        view::{self, View},
+    },
     model::OutputPolicy,
 };
 
@@ -65,6 +70,10 @@ pub(crate) struct Options {
     pub output: OutputPolicy,
     /// Standard input is a terminal that is to be the program's.
     pub terminal: bool,
+    /// The mount namespace in which it sees its files. Its path, arguments and variables are translated.
+    pub view: Option<View>,
+    /// Whether only its user may read the files that it creates.
+    pub is_private: bool,
 }
 
 impl Options {
@@ -76,6 +85,8 @@ impl Options {
             self.log.as_ref().map(|dir| path("log", dir)),
             (self.output == OutputPolicy::Drop).then(|| "--drop".into()),
             self.terminal.then(|| "--terminal".into()),
+            self.view.as_ref().map(|view| path("view", &view.real)),
+            self.is_private.then(|| "--private".into()),
         ];
         own.into_iter()
             .flatten()
@@ -90,6 +101,8 @@ impl Options {
             ("--lease", file) => self.lease = Some(file.into()),
             ("--log", dir) => self.log = Some(dir.into()),
             ("--group", id) => return id.parse().map(|id| self.groups.insert(id)).is_ok(),
+            ("--view", real) => self.view = Some(View { real: real.into() }),
+            ("--private", "") => self.is_private = true,
             ("--drop", "") => self.output = OutputPolicy::Drop,
             ("--terminal", "") => self.terminal = true,
             _ => return self.limit.take(word) || self.confinement.take(word),
@@ -115,6 +128,13 @@ fn begin(mut args: impl Iterator<Item = OsString>) -> Result<Infallible, (i32, S
         (2, words)
     };
     let mut first = args.next().ok_or_else(usage)?;
+    if first == view::PROBE {
+        let real = args.next().ok_or_else(usage)?.into();
+        View { real }
+            .enter()
+            .map_err(|error| (CANNOT_RUN, format!("cannot create a mount namespace: {error}")))?;
+        exit(0);
+    }
     let second_step = first == PROGRAM;
     if second_step {
         first = args.next().ok_or_else(usage)?;
@@ -222,8 +242,21 @@ fn become_program(
     if options.terminal {
         take_terminal().map_err(|error| free(format!("failed to attach the terminal: {error}")))?;
     }
+    if let Some(view) = &options.view {
+        view.enter()
+            .map_err(|error| free(format!("failed to mount its files: {error}")))?;
+    }
+    let show = |text: &OsStr| {
+        options
+            .view
+            .as_ref()
+            .map_or_else(|| text.into(), |view| view.show(text))
+    };
     // Before the tie, which the kernel forgets with a change of the user.
     confinement.give_up(&options.groups).map_err(free)?;
+    if options.is_private {
+        umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    }
     let failed = |errno| (CANNOT_RUN, format!("cannot set the parent-death signal: {errno}"));
     set_pdeathsig(Signal::SIGKILL).map_err(failed)?;
     // The shim may have died before the line above; then no signal ever comes.
@@ -236,10 +269,10 @@ fn become_program(
     // The shim blocks all signals, and what it starts inherits that.
     SigSet::empty().thread_set_mask().map_err(failed)?;
     confinement.filter().map_err(free)?;
-    let error = Command::new(program)
-        .args(args)
+    let error = Command::new(show(program))
+        .args(args.map(|arg| show(&arg)))
         .env_clear()
-        .envs(environment())
+        .envs(environment().into_iter().map(|(key, value)| (key, show(&value))))
         .exec();
     let file = Path::new(program);
     let status = if error.kind() == io::ErrorKind::NotFound && !file.exists() {

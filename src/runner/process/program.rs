@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     blocking, bridge,
-    isolation::level::Workplace,
+    isolation::{level::Workplace, user_db::user_name},
     model::{AgentSpec, ContainerId, ENTRY_POINT_FILE, EntryPoint, PlacementId, ReplicaId, Revision},
 };
 
@@ -106,6 +106,8 @@ impl Inherited {
         let options = Options {
             confinement: place.confinement,
             output: spec.output,
+            // Other agents share /tmp with it. In a container of its own, other users are its own programs.
+            is_private: place.own_user.is_some() && !spec.has_own_containers(),
             ..Options::default()
         };
         let mut launch = self.launch(mark, options);
@@ -120,7 +122,7 @@ impl Inherited {
         if has_private_home || place.confinement.user.is_some() || launch.variable("HOME").is_none() {
             launch.env.push(("HOME".into(), place.dir.into()));
         }
-        if let Some(account) = place.confinement.user {
+        if place.confinement.user.is_some() {
             // The container's values name the runner's user. Programs look a numeric `user` up in /etc/passwd themselves.
             launch
                 .env
@@ -130,7 +132,7 @@ impl Inherited {
             let name = given
                 .or(spec.user.as_ref())
                 .cloned()
-                .unwrap_or_else(|| format!("agent-{}", account.user));
+                .unwrap_or_else(|| user_name(who.replica));
             if name.parse::<u32>().is_err() {
                 launch
                     .env

@@ -7,17 +7,18 @@ use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
-    StreamExt, future,
+    StreamExt,
+    future::{self, OptionFuture},
     stream::{self, BoxStream},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, split},
     sync::mpsc,
-    time::timeout,
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::io::ReaderStream;
 
-use super::terminal::Terminal;
+use super::{terminal::Terminal, visit::Visit};
 use crate::{
     agents::context::RunnerServices,
     model::{
@@ -34,6 +35,9 @@ use crate::{
 
 /// After so long without output the manager is told that the command still runs: an idle stream would be ended.
 const ALIVE: Duration = Duration::from_secs(15);
+
+/// How long a command waits for a replica that has neither a process nor idle files.
+const BETWEEN_PROCESSES: Duration = Duration::from_secs(2);
 
 /// What a terminal takes for the end of input: Ctrl-D.
 const END_OF_INPUT: u8 = 4;
@@ -56,39 +60,77 @@ pub(crate) async fn serve(
     placement: Option<PlacementId>,
 ) -> Result<(), WireError> {
     let first = read_frame(&mut stream, MAX_STREAM_FRAME_BYTES).await?;
-    let launch = match placement {
-        Some(id) => facilities
-            .launches()
-            .get(&id)
-            .map(|launched| launched.launch.clone()),
-        None => {
-            let options = Options {
-                confinement: facilities.separation.confinement(None),
-                ..Options::default()
-            };
-            Some(Arc::new(
-                facilities
-                    .inherited
-                    .launch(Mark::of_container(container), options),
-            ))
+    let last = match first {
+        Some(ExecInput::Start { command, terminal }) => {
+            let found = keep_alive(&mut stream, find_launch(facilities, container, placement)).await?;
+            match found {
+                Ok((launch, visit)) => {
+                    let last = match start(facilities, &launch, command, terminal).await {
+                        Ok(running) => running.attend(&mut stream).await?,
+                        Err(why) => ExecOutput::Error(why),
+                    };
+                    match keep_alive(&mut stream, OptionFuture::from(visit.map(Visit::end))).await? {
+                        Some(Err(why)) => ExecOutput::Error(format!(
+                            "the command has ended, but its changes are not saved: {why}"
+                        )),
+                        _ => last,
+                    }
+                }
+                Err(why) => ExecOutput::Error(why),
+            }
         }
-    };
-    let started = match (first, launch) {
-        (Some(ExecInput::Start { command, terminal }), Some(launch)) => {
-            start(facilities, &launch, command, terminal).await
-        }
-        (_, None) => Err("the replica has no running process".to_owned()),
-        _ => Err("the first message must be `start`".to_owned()),
-    };
-    let last = match started {
-        Ok(running) => running.attend(&mut stream).await?,
-        Err(why) => ExecOutput::Error(why),
+        _ => ExecOutput::Error("the first message must be `start`".to_owned()),
     };
     write_frame(&mut stream, &last, MAX_STREAM_FRAME_BYTES).await?;
     stream.shutdown().await?;
     // Input that is still on its way must not cut the stream before the last frame has arrived.
     let _ = timeout(ALIVE, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
     Ok(())
+}
+
+/// The settings of the command, and the visit that provides them if the replica has no process.
+async fn find_launch(
+    facilities: &RunnerServices,
+    container: ContainerId,
+    placement: Option<PlacementId>,
+) -> Result<(Arc<Launch>, Option<Visit>), String> {
+    let Some(id) = placement else {
+        let options = Options {
+            confinement: facilities.separation.confinement(None),
+            ..Options::default()
+        };
+        return Ok((
+            Arc::new(
+                facilities
+                    .inherited
+                    .launch(Mark::of_container(container), options),
+            ),
+            None,
+        ));
+    };
+    // The process may be about to start, or its files are being saved after its exit.
+    let began = Instant::now();
+    while began.elapsed() < BETWEEN_PROCESSES {
+        if let Some(launch) = facilities.launches().get(&id).map(|one| one.launch.clone()) {
+            return Ok((launch, None));
+        }
+        if let Some(visit) = facilities.visits.begin(id).await {
+            return visit.map(|visit| (visit.launch.clone(), Some(visit)));
+        }
+        sleep(BETWEEN_PROCESSES / 100).await;
+    }
+    Err("the replica has no running process".into())
+}
+
+/// Waits for `work`, and keeps the stream from being ended as idle.
+async fn keep_alive<T>(stream: &mut Stream, work: impl Future<Output = T>) -> Result<T, WireError> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(ALIVE, &mut work).await {
+            Ok(done) => return Ok(done),
+            Err(_) => write_frame(stream, &ExecOutput::Alive, MAX_STREAM_FRAME_BYTES).await?,
+        }
+    }
 }
 
 async fn start(

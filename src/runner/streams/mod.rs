@@ -8,3 +8,4 @@ pub(super) mod proxy;
 mod terminal;
 pub(super) mod uplink;
 mod usage;
+pub(crate) mod visit;

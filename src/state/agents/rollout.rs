@@ -88,6 +88,9 @@ fn why_late(deadline: u64, unhealthy: Option<&ReplicaStatus>, obstacle: Option<S
     })
 }
 
+/// How long a command in the files of a crashed replica delays its next start.
+const LONGEST_REPAIR: std::time::Duration = std::time::Duration::from_secs(10 * 60);
+
 impl State {
     /// Has the outdated placements of an agent replaced. `before` is the agent without the change that outdated them.
     pub(super) fn begin_rollout(&mut self, before: &Agent, reason: &str) {
@@ -185,7 +188,16 @@ impl State {
             .agents
             .get(&id.agent)
             .and_then(|agent| agent.replica(id.ordinal));
-        self.index.crashed.contains(&id) && replica.is_some_and(|replica| replica.move_at <= now)
+        // A command of `agent exec` has opened its files again, and a move would lose its changes.
+        let is_repaired = || {
+            let has_saved = |one: &&Arc<Placement>| one.details.last_save_failure.is_none();
+            let container = self.active(id).filter(has_saved).map(|one| one.container);
+            self.is_v5() && container.is_some() && self.open_directory_of(id) == container
+        };
+        self.index.crashed.contains(&id)
+            && replica.is_some_and(|replica| {
+                replica.move_at <= now && (!is_repaired() || now.since(replica.move_at) >= LONGEST_REPAIR)
+            })
     }
 
     pub(super) fn advance_agent(&mut self, id: AgentId) {

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     api_types::{Danger, DangerReport},
     model::{
-        AgentSpec, BundleId, ConflictSide, ReplicaId,
+        AgentSpec, BundleId, Bundles, ConflictSide, ReplicaId,
         save::{DELETED_LINK, SAVED_CODE, SQLITE_HEADER, is_scratch},
         text::sanitize,
     },
@@ -34,10 +34,15 @@ use crate::{
 /// Reports the conflicts of the first replica that has any.
 pub(super) async fn overwritten(change: &Change<'_>, allowed: &[Danger]) -> Option<DangerReport> {
     let Change { current, next, saves } = change;
-    let code = |spec: &AgentSpec| Some(spec.bundles.as_ref().filter(|_| spec.keeps_code())?.code);
-    let ids = code(current).zip(code(next)).filter(|(old, new)| old != new)?;
+    let [old, new] = [current, next].map(|spec| spec.bundles.as_deref().filter(|_| spec.keeps_code()));
+    let (old, new) = old
+        .zip(new)
+        .filter(|(old, new)| old.whole_code() != new.whole_code())?;
+    let ids = (&to_compare(old, new)[..], &to_compare(new, old)[..]);
     // The command line also asks before it uploads the code. Without the code, apply rejects the change.
-    saves.state.usable_bundle(ids.1)?;
+    ids.1
+        .iter()
+        .try_for_each(|id| saves.state.usable_bundle(*id).map(drop))?;
     let mut deploy = None;
     for ordinal in 1..=current.replicas.min(next.replicas) {
         let id = saves.replica(ordinal);
@@ -58,10 +63,19 @@ pub(super) async fn overwritten(change: &Change<'_>, allowed: &[Danger]) -> Opti
     None
 }
 
+/// The bundles of some code that may have a contested file. The code comes last, because its entries hide those of its parts.
+fn to_compare(bundles: &Bundles, other: &Bundles) -> Vec<BundleId> {
+    let may_conflict = |(path, id): &(&String, &BundleId)| {
+        other.parts.get(*path) != Some(id) && !Path::new(path).ends_with("node_modules")
+    };
+    let parts = bundles.parts.iter().filter(may_conflict).map(|(_, id)| *id);
+    parts.chain([bundles.code]).collect()
+}
+
 /// The conflicts in a replica's latest save, or `None` if they are unknown. The bundles are read into `deploy` when first needed.
 async fn search(
     change: &Change<'_>,
-    (old, new): (BundleId, BundleId),
+    (old, new): (&[BundleId], &[BundleId]),
     id: ReplicaId,
     replaces: bool,
     deploy: &mut Option<Arc<Deploy>>,
@@ -74,7 +88,7 @@ async fn search(
         return Some(Vec::new());
     }
     if deploy.is_none() {
-        let (old, new) = tokio::join!(read_bundle(&change.saves, old), read_bundle(&change.saves, new));
+        let (old, new) = tokio::join!(read_bundles(&change.saves, old), read_bundles(&change.saves, new));
         *deploy = Some(Arc::new(Deploy {
             old: old?,
             new: new?,
@@ -156,6 +170,14 @@ impl Bundled {
 }
 
 type Files = BTreeMap<PathBuf, Bundled>;
+
+async fn read_bundles(saves: &Saves<'_>, ids: &[BundleId]) -> Option<Files> {
+    let mut all = Files::new();
+    for id in ids {
+        all.extend(read_bundle(saves, *id).await?);
+    }
+    Some(all)
+}
 
 async fn read_bundle(saves: &Saves<'_>, id: BundleId) -> Option<Files> {
     let parts = saves.state.usable_bundle(id)?.parts.clone();
@@ -340,6 +362,7 @@ mod tests {
                 spec: serde_json::from_value(spec.clone()).unwrap(),
             };
             let entry = Entry::File(File {
+                details: Default::default(),
                 mode,
                 owner: (0, 0),
                 modified: 0,

@@ -2,6 +2,7 @@
 
 pub(crate) mod output;
 pub(crate) mod pack;
+pub(crate) mod parts;
 #[cfg(test)]
 mod tests;
 
@@ -9,16 +10,23 @@ use std::{
     fs::File,
     io::Read,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
-use self::pack::{Archive, Code};
+use self::{
+    pack::{Archive, Code},
+    parts::PartCache,
+};
 use super::{
     blocking,
     credentials::report_cluster_credentials,
     directory::{Project, files, git},
     infer::commands::LAUNCHER,
 };
-use crate::{model::Blob, terminal::error::CliError};
+use crate::{
+    model::{Blob, BundleId},
+    terminal::error::CliError,
+};
 
 /// The place that bundles are uploaded to.
 pub(crate) trait BundleStore {
@@ -53,14 +61,21 @@ fn built_for_macos<'a>(dir: &Path, listing: &'a files::Listing) -> Option<&'a Pa
     })
 }
 
-/// Returns the code and its git commit.
+/// Returns the code and its git commit. `stored` is `None` if the cluster takes no parts, and otherwise has the parts of the project's
+/// agents.
 pub(crate) async fn pack_project(
     project: Project,
     with_launcher: bool,
+    stored: Option<Vec<BundleId>>,
 ) -> Result<(Code, Option<String>), CliError> {
     blocking(move || {
         let dir = project.code_dir()?;
-        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), || project.code(&dir))?;
+        let parts = PartCache {
+            is_stored: &|blob| stored.iter().flatten().any(|id| id.0 == blob.id),
+            began: SystemTime::now(),
+        };
+        let parts = stored.is_some().then_some(&parts);
+        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), parts, || project.code(&dir))?;
         report_cluster_credentials(&code.listing.cluster_credentials);
         // On Linux, such files come from packages that have binaries for several systems.
         if cfg!(target_os = "macos")

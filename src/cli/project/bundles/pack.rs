@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use super::parts::{self, Part, PartCache};
 use crate::{
     archive::{ArchiveError, Attributes, Packer, compress, digest_file_during, link_stays_inside},
     model::{Blob, MAX_BUNDLE_BYTES, digest::Digest, error_chain},
@@ -40,6 +41,9 @@ impl Archive {
 #[derive(Debug)]
 pub(crate) struct Code {
     pub archive: Archive,
+    /// The entries that are not in `archive`, because they are bundles of their own.
+    pub parts: Vec<Part>,
+    /// All entries, including those of the parts.
     pub listing: files::Listing,
 }
 
@@ -114,31 +118,80 @@ pub(crate) fn pack_directory(dir: &Path, to: &Path) -> Result<Blob, CliError> {
 }
 
 /// Packs the files of `dir` that `list` selects, and an `extra` one with its text. It starts over if a file changes meanwhile.
+///
+/// With `parts`, the large entries are bundles of their own.
 pub(crate) fn pack_code(
     dir: &Path,
     extra: Option<(&str, &str)>,
+    parts: Option<&PartCache<'_>>,
     list: impl Fn() -> Result<files::Listing, CliError>,
 ) -> Result<Code, CliError> {
     let mut retries = 1..ATTEMPTS;
     loop {
-        let listing = without_cluster_credentials(dir, list()?)?;
-        let file = unnamed_file()?;
-        let blob = match write_and_hash(dir, &listing.entries, extra, &file) {
-            Err(PackError::Changed(_)) if retries.next().is_some() => continue,
-            written => written?,
-        };
-        return Ok(Code {
-            archive: Archive::new(file, blob),
-            listing,
-        });
+        match try_pack_code(dir, extra, parts, list()?) {
+            Err(PackError::Changed(_)) if retries.next().is_some() => {}
+            packed => return Ok(packed?),
+        }
     }
+}
+
+fn try_pack_code(
+    dir: &Path,
+    extra: Option<(&str, &str)>,
+    cache: Option<&PartCache<'_>>,
+    mut listing: files::Listing,
+) -> Result<Code, PackError> {
+    let mut parts = Vec::new();
+    let mut in_parts = Vec::new();
+    if let Some(cache) = cache {
+        for (path, mut entries) in parts::take(dir, &mut listing.entries) {
+            let known = cache.find(dir, &entries);
+            let mut archive = None;
+            if known.is_none() {
+                let listed = entries.len();
+                entries =
+                    without_cluster_credentials(dir, entries, &mut listing).map_err(PackError::Failed)?;
+                if entries.is_empty() {
+                    continue;
+                }
+                let packed = archive.insert(pack_entries(dir, &entries, None)?);
+                // Otherwise the next deploy would not say what it leaves out.
+                if entries.len() == listed {
+                    cache.remember(dir, &entries, packed.blob);
+                }
+            }
+            let blob = known.or(archive.as_ref().map(|archive| archive.blob));
+            parts.extend(blob.map(|blob| Part { path, blob, archive }));
+            in_parts.extend(entries);
+        }
+    }
+    let entries = std::mem::take(&mut listing.entries);
+    listing.entries = without_cluster_credentials(dir, entries, &mut listing).map_err(PackError::Failed)?;
+    let archive = pack_entries(dir, &listing.entries, extra)?;
+    listing.entries.extend(in_parts);
+    listing.entries.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(Code {
+        archive,
+        parts,
+        listing,
+    })
+}
+
+fn pack_entries(dir: &Path, entries: &[Entry], extra: Option<(&str, &str)>) -> Result<Archive, PackError> {
+    let file = unnamed_file()?;
+    let blob = write_and_hash(dir, entries, extra, &file)?;
+    Ok(Archive::new(file, blob))
 }
 
 /// Leaves out the files that are a cluster's credentials, and fails for one that may be needed. It reads every file, so it is not
 /// part of listing them, which `--watch` does all the time. A file that changes afterwards no longer has its stamp.
-fn without_cluster_credentials(dir: &Path, mut listing: files::Listing) -> Result<files::Listing, CliError> {
+fn without_cluster_credentials(
+    dir: &Path,
+    entries: Vec<Entry>,
+    listing: &mut files::Listing,
+) -> Result<Vec<Entry>, CliError> {
     let mut kept = Vec::new();
-    for entry in listing.entries {
+    for entry in entries {
         let found = match entry.kind {
             Kind::File(_) => scan::file(dir, &entry.path)?,
             Kind::Directory | Kind::Link(_) => None,
@@ -156,8 +209,7 @@ fn without_cluster_credentials(dir: &Path, mut listing: files::Listing) -> Resul
             }
         }
     }
-    listing.entries = kept;
-    Ok(listing)
+    Ok(kept)
 }
 
 fn create(path: &Path) -> Result<File, PackError> {

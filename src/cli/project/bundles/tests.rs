@@ -13,7 +13,7 @@ const KEY: &str = "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY
 fn packed(tree: &TempDir, path: &str) -> Result<Code, CliError> {
     let project = project(tree, path)?;
     let dir = project.code_dir()?;
-    pack::pack_code(&dir, None, || project.code(&dir))
+    pack::pack_code(&dir, None, None, || project.code(&dir))
 }
 
 fn bundled(tree: &TempDir, path: &str) -> String {
@@ -127,7 +127,7 @@ fn a_file_that_changes_is_packed_again_and_then_reported() {
     let dir = &project.location.root;
     let pack_with = |changes: usize| {
         let left = Cell::new(changes);
-        pack::pack_code(dir, None, || {
+        pack::pack_code(dir, None, None, || {
             let listing = project.code(dir);
             if left.get() > 0 {
                 fs::write(

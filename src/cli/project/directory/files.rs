@@ -7,6 +7,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Component, Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -34,10 +35,11 @@ const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
 const MAX_DEPTH: usize = 512;
 
 /// The metadata that changes when a file is written to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Stamp {
     pub bytes: u64,
-    modified: (i64, i64),
+    /// Unlike the modification time, no program can set it.
+    changed: (i64, i64),
     inode: u64,
     mode: u32,
 }
@@ -46,14 +48,18 @@ impl Stamp {
     pub fn of(metadata: &Metadata) -> Self {
         Self {
             bytes: metadata.len(),
-            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
             inode: metadata.ino(),
             mode: metadata.mode(),
         }
     }
+
+    pub fn changed(self) -> SystemTime {
+        UNIX_EPOCH + Duration::new(self.changed.0.unsigned_abs(), self.changed.1 as u32)
+    }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
     Directory,
     File(Stamp),

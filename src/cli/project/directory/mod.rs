@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use self::files::{Listing, Scope};
-use super::spec::documents;
+use super::spec::{documents, forms};
 use crate::{
     model::text::escaped,
     terminal::{error::CliError, input},
@@ -161,6 +161,28 @@ fn inline_metadata(code: &str) -> String {
     lines.join("\n")
 }
 
+/// Splits a `command` such as `./server --port 80`, unless the project has a file of that name.
+fn split_command(fields: &mut Map<String, Value>, root: &Path) -> Result<(), String> {
+    let line = fields
+        .get("command")
+        .and_then(Value::as_str)
+        .filter(|_| !fields.contains_key("args"));
+    let Some((line, (program, rest))) =
+        line.and_then(|line| Some((line, line.split_once(char::is_whitespace)?)))
+    else {
+        return Ok(());
+    };
+    // The containers' files are unknown, and one of their directories may have a space in its name.
+    let next = rest.split_whitespace().next().unwrap_or_default();
+    let may_be_one_path =
+        program.starts_with('/') && next.contains('/') && !next.starts_with(['-', '.', '/']);
+    if program.contains('/') && !may_be_one_path && !root.join(line).exists() {
+        let words = forms::words(line)?;
+        fields.insert("command".into(), words.into());
+    }
+    Ok(())
+}
+
 fn invalid(source: &str, why: &dyn ToString) -> CliError {
     let what = format!("{source} is invalid: {}", why.to_string().trim_end());
     CliError::usage(what, "fix the file; docs/deploy.md lists its keys")
@@ -203,10 +225,14 @@ impl Project {
         if let Some(build) = settings.get_mut("build").filter(|build| build.is_string()) {
             *build = Value::from_iter([("command", build.take())]);
         }
-        let settings: Settings =
+        let mut settings: Settings =
             serde_path_to_error::deserialize(settings).map_err(|why| invalid(&source, &why))?;
         if settings.agents.as_ref().is_some_and(Vec::is_empty) {
             return Err(invalid(&source, &"`agents` is empty"));
+        }
+        let agents = settings.agents.iter_mut().flatten();
+        for fields in agents.chain([&mut spec]) {
+            split_command(fields, &location.root).map_err(|why| invalid(&source, &why))?;
         }
         Ok(Self {
             location,
@@ -303,7 +329,9 @@ impl Project {
             );
             return Err(CliError::usage(what, "correct the entry, or remove it"));
         }
-        if listing.files().next().is_none() {
+        // The program may be one that the containers have.
+        let names_program = self.spec.contains_key("command") || self.settings.agents.is_some();
+        if listing.files().next().is_none() && !(names_program && matches!(scope, Scope::Project)) {
             let next = "check the path; `include` in quorate.toml adds files that .gitignore excludes";
             return Err(CliError::usage(
                 format!("{} has no files to deploy", dir.display()),

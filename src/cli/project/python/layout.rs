@@ -1,7 +1,7 @@
 //! Turns an installer's output into a bundle that works at any path and records nothing about the client.
 //!
-//! The layout is that of a virtual environment: `bin/` and `lib/python3.X/site-packages/`. Runners put `python/` on `PYTHONPATH`, so
-//! that is a link to the latter.
+//! The layout is that of a virtual environment: `bin/` and `lib/python3.X/site-packages/`. Runners make a real one of it
+//! where they can. They also put `python/` on `PYTHONPATH` for other interpreters, so that is a link to the packages.
 
 use std::{
     fs::{self, Permissions},
@@ -82,11 +82,42 @@ pub(super) fn finish(
     if let Some(package) = project.package.as_ref().filter(is_missing) {
         install_project(package, &site, &bin)?;
     }
+    link_data(&bundle, &site_packages(python))?;
+    fs::write(bundle.join("pyvenv.cfg"), "")?;
     if_present(fs::rename(
         site.join("sitecustomize.py"),
         site.join("_bundled_sitecustomize.py"),
     ))?;
     fs::write(site.join("sitecustomize.py"), SITECUSTOMIZE)
+}
+
+/// Links the data files of wheels, such as `share/`, to the top of the bundle, where packages look for them below `sys.prefix`.
+///
+/// An installer with `--target` puts them among the packages. A namespace package looks the same, and its link does no harm.
+fn link_data(bundle: &Path, site: &Path) -> io::Result<()> {
+    let is_data = |path: &PathBuf| {
+        let kind = path.extension().and_then(|kind| kind.to_str());
+        !matches!(kind, Some("py" | "pyi" | "pth" | "dist-info" | "libs"))
+            && !path.join("__init__.py").exists()
+    };
+    let from_lib = site.strip_prefix("lib").unwrap_or(site).join("lib");
+    for (dir, way) in [(bundle.to_owned(), site), (bundle.join("lib"), &*from_lib)] {
+        let found = if dir.join(way).is_dir() {
+            entries(&dir.join(way))?
+        } else {
+            Vec::new()
+        };
+        for name in found
+            .iter()
+            .filter(|path| is_data(path))
+            .filter_map(|path| path.file_name())
+        {
+            if dir.join(name).symlink_metadata().is_err() && name != "pyvenv.cfg" {
+                symlink(way.join(name), dir.join(name))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Writes the metadata that `importlib.metadata` needs to find a package, and returns its directory.

@@ -1,13 +1,29 @@
-"""Adds the site-packages of a Quorate dependency bundle to the path. Python imports this module from PYTHONPATH."""
+"""Makes an interpreter use a Quorate dependency bundle as its virtual environment. Python imports this module from PYTHONPATH."""
 
 import os
 import site
 import sys
 
 
+def _without(here: str) -> "list[str]":
+    return [path for path in sys.path if not path or os.path.realpath(path) != here]
+
+
+def _is_in_own_environment() -> bool:
+    """Whether this interpreter belongs to an environment that the program has created, which must not see the bundle."""
+    own = [os.environ.get(name) for name in ("QUORATE_CODE_DIR", "QUORATE_WORK_DIR", "QUORATE_STATE_DIR", "TMPDIR")]
+    return sys.prefix != sys.base_prefix and any(path and sys.prefix.startswith(path + os.sep) for path in own)
+
+
+def _set_prefix(here: str) -> None:
+    # Packages look for their data below the prefix. An interpreter in a virtual environment has one already.
+    if sys.prefix == sys.base_prefix:
+        sys.prefix = sys.exec_prefix = os.path.normpath(os.path.join(here, "..", "..", ".."))
+
+
 def _add_paths(here: str) -> None:
     # PYTHONPATH comes before the standard library, where a backport such as `typing` would hide the real module.
-    paths = [path for path in sys.path if path not in (here, os.path.dirname(__file__))]
+    paths = _without(here)
     sites = (at for at, path in enumerate(paths) if path.endswith(("site-packages", "dist-packages")))
     first_site = next(sites, len(paths))
     code = os.environ.get("QUORATE_CODE_DIR")
@@ -22,7 +38,8 @@ def _run_hidden_modules(here: str) -> None:
     from importlib.machinery import PathFinder
 
     others = [path for path in sys.path if path != here]
-    for spec in PathFinder.find_spec("_bundled_sitecustomize", [here]), PathFinder.find_spec(__name__, others):
+    own = [path for path in sys.path if path == here]
+    for spec in PathFinder.find_spec("_bundled_sitecustomize", own), PathFinder.find_spec(__name__, others):
         if spec and spec.loader:
             from importlib.util import module_from_spec
 
@@ -34,5 +51,9 @@ if not hasattr(sys, "_quorate_bundle"):
     # PYTHONPATH has a link to the directory. Some packages look for `site-packages` in their own path.
     _here = os.path.realpath(os.path.dirname(__file__))
     vars(sys)["_quorate_bundle"] = _here
-    _add_paths(_here)
+    if _is_in_own_environment():
+        sys.path[:] = _without(_here)
+    else:
+        _set_prefix(_here)
+        _add_paths(_here)
     _run_hidden_modules(_here)

@@ -19,13 +19,16 @@ use tokio_util::{
 
 use super::{Front, certificates::Certificates, redirect::Redirect};
 use crate::{
+    consensus::Consensus,
     gateway::{Deps, Gateway, Settings, pool::Pool},
     http::{self, Hosts, Listener, Serve, Transport, proxy::GATEWAY_IDLE},
+    model::{ObjectKind, Tables},
     security::outside_server,
 };
 
-/// The time between two sweeps of idle connections.
+/// The time between two sweeps of idle connections, and the same while agents change.
 const SWEEP: Duration = Duration::from_millis(100);
+const SHORTEST_SWEEP: Duration = Duration::from_millis(2);
 
 /// How long calls may continue after the shutdown, which follows the drain. The manager itself waits for three seconds.
 const LAST_CALLS: Duration = Duration::from_secs(2);
@@ -62,6 +65,7 @@ impl Server {
         let certificates = Arc::new(certificates);
         certificates.use_acme(settings.uses_acme);
         let tls = outside_server(certificates.clone()).map_err(io::Error::other)?;
+        let consensus = deps.consensus.clone();
         let gateway = Gateway::new(settings, deps, shutdown.clone());
         let (listeners, pool) = (TaskTracker::new(), gateway.pool.clone());
         let (stopped, ended) = oneshot::channel::<()>();
@@ -77,7 +81,7 @@ impl Server {
             .build()?;
         let (handle, open) = (runtime.handle().clone(), listeners.clone());
         thread::Builder::new().name("gateway".into()).spawn(move || {
-            runtime.spawn(sweep(pool));
+            runtime.spawn(sweep(pool, consensus));
             // Upgraded connections outlive their requests and their listener, and need this runtime.
             runtime.block_on(async {
                 shutdown.cancelled().await;
@@ -175,10 +179,16 @@ impl Server {
     }
 }
 
-async fn sweep(pool: Arc<Pool>) {
+async fn sweep(pool: Arc<Pool>, consensus: Consensus) {
+    let mut agents = consensus.watch(Tables::of(&[ObjectKind::Agent]));
     loop {
         pool.has_idle().await;
-        sleep(SWEEP).await;
-        pool.sweep();
+        pool.sweep(&consensus.objects());
+        // The pause limits the sweeps of a cluster whose agents change all the time.
+        sleep(SHORTEST_SWEEP).await;
+        tokio::select! {
+            Ok(()) = agents.changed() => {}
+            () = sleep(SWEEP) => {}
+        }
     }
 }

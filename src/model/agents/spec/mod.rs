@@ -327,6 +327,7 @@ impl AgentSpec {
         if self.conflict_choices().next().is_some()
             || self.last_deploy.is_some()
             || self.mentions_kept_image()
+            || self.has_code_parts()
             || self.files.iter().any(|files| files.home.is_some())
             || self.trust_prefix.is_some()
             || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())

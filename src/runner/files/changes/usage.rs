@@ -11,7 +11,10 @@ use nix::{
     unistd::{Pid, setfsgid, setfsuid},
 };
 
-use crate::process::{exec, stray::visit_descendants};
+use crate::{
+    model::KEPT_FILES_ROOT,
+    process::{exec, stray::visit_descendants},
+};
 
 /// How the processes of an agent use its state directory.
 #[derive(Debug, Default)]
@@ -75,7 +78,10 @@ impl Usage {
     }
 
     fn inspect(&mut self, proc: &Path, roots: &[&Path]) -> io::Result<()> {
-        let is_saved = |path: &Path| roots.iter().any(|root| path.starts_with(root));
+        // Under a bind mount, `/proc` shows the path that the process sees.
+        let is_saved = |path: &Path| {
+            path.starts_with(KEPT_FILES_ROOT) || roots.iter().any(|root| path.starts_with(root))
+        };
         let (mut has_ring, mut writable) = (false, Vec::new());
         // Descriptors come first: a file that is mapped and then closed meanwhile is in at least one of the lists.
         for entry in fs::read_dir(proc.join("fd"))? {
@@ -104,11 +110,7 @@ impl Usage {
             } else {
                 &mut self.open
             };
-            set.extend(inode.filter(|_| {
-                roots
-                    .iter()
-                    .any(|root| path.starts_with(&*root.to_string_lossy()))
-            }));
+            set.extend(inode.filter(|_| is_saved(path.as_ref())));
         }
         if has_ring {
             &mut self.silent

@@ -11,7 +11,7 @@
 pub(crate) mod draft;
 pub(crate) mod freeze;
 pub(crate) mod limits;
-mod scan;
+pub(crate) mod scan;
 
 use std::{
     path::Path,
@@ -28,7 +28,7 @@ use self::{
 use crate::{
     files::{
         changes::{Check, usage::Usage, watch::Watcher},
-        kept::scope::Scope,
+        kept::scope::{Scope, decides_cache},
     },
     process::shims::Shims,
     save_format::{Entry, Tree},
@@ -169,16 +169,16 @@ impl Tracker {
             .or_else(|| Some(self.scanner.watch.pending()?.0))
     }
 
-    /// Why saves cost more than usual, for the replica's reason.
-    pub(crate) fn note(&self) -> Option<&'static str> {
+    /// Why saves cost more than usual, or what they leave out unasked, for the replica's reason.
+    pub(crate) fn note(&self) -> Option<String> {
         if self.usage.is_unknown {
-            Some("each save reads all files, because the runner may not inspect one of its processes")
+            Some("each save reads all files, because the runner may not inspect one of its processes".into())
         } else if !self.scanner.watch.is_complete() {
             Some(
-                "its state directory is polled: raise `fs.inotify.max_user_watches` and `max_user_instances` on the machine",
+                "its state directory is polled: raise `fs.inotify.max_user_watches` and `max_user_instances` on the machine".into(),
             )
         } else {
-            None
+            self.scanner.scope.describe_caches(&self.scanner.caches)
         }
     }
 
@@ -205,6 +205,9 @@ impl Tracker {
             Cut::Taken(_) if !self.scanner.draft.has_changes() && !is_forced => Ok(Cut::Unchanged),
             cut => Ok(cut),
         });
+        if matches!(cut, Ok(Cut::Taken(_))) {
+            self.scanner.add_times();
+        }
         if matches!(cut, Ok(Cut::Unchanged)) {
             self.unsaved_since = None;
         }
@@ -311,9 +314,9 @@ impl Tracker {
         let (now, (mut paths, since)) = (Instant::now(), self.scanner.watch.take());
         // A busy log that is not saved must not cause pauses.
         paths.retain(|(path, _)| {
-            ![false, true]
-                .iter()
-                .all(|is_dir| self.scanner.scope.excludes(path, *is_dir))
+            let is_in_cache = path.parent().is_some_and(|dir| self.scanner.caches.contains(dir));
+            let is_excluded = |is_dir| self.scanner.scope.excludes(path, is_dir);
+            (!is_in_cache || decides_cache(path)) && !(is_excluded(false) && is_excluded(true))
         });
         paths
             .into_iter()

@@ -146,7 +146,7 @@ fn move_files(
         .as_ref()
         .zip(copy::existing(home).filter(|code| code.exists()))
     {
-        Index::of_bundle(bundles.code, &services.bundles.path(bundles.code))?.write(&files)?;
+        Index::of_bundle(&services.bundles.code(bundles), &Index::default())?.write(&files)?;
         remove_unused_logs(&Dir::open(&code)?, spec.kept_files())?;
         File::create(entry.join(COMPLETE))?;
         fs::rename(code, files.at(CODE))?;

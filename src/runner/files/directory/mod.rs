@@ -3,8 +3,11 @@
 //! The directory may be newer than the latest checkpoint, for example when a save failed, the runner was killed or the machine lost
 //! power. The next process of the replica in this container then takes it over, if the managers confirm that nothing has superseded
 //! it. Otherwise it is set aside.
+//!
+//! A directory that equals the latest save is used as it is. Any other is restored, which reuses the blocks that it has.
 
 pub(crate) mod carry;
+mod preload;
 pub(crate) mod unused;
 
 use std::{fs, io, path::Path, sync::Arc, time::Duration};
@@ -26,16 +29,17 @@ use crate::{
             ignore_absent, ownership,
         },
         image::ImageLayout,
-        kept::{FILES, image::ImageDir},
+        kept::{FILES, image::ImageDir, scope::Scope},
         layout::Layout,
         remote::PAUSES,
-        restore::{Restorer, not_restored, pack},
+        restore::{Restorer, leftovers, not_restored, pack, write::finish_directories},
         send::{saver::Saver, sender::Sender},
         status::SaveStatus,
         store::{CHECKPOINT_FILE, StateStore, marker::Marker},
     },
     isolation::account::Account,
-    model::{AgentState, DirectoryStatus, MAX_STATE_DIR_BYTES, error_chain},
+    model::{AgentState, Checkpoint, DirectoryStatus, MAX_STATE_DIR_BYTES, error_chain, name_prefix},
+    save_format::Tree,
 };
 
 /// How long the restart of a replica without a lease waits for the managers.
@@ -62,6 +66,17 @@ fn flush_entry(entry: &Path) -> io::Result<()> {
     entry.ancestors().take(4).try_for_each(sync_dir)
 }
 
+/// Where the files of a start come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The directory, which may be newer than the latest checkpoint.
+    Directory,
+    /// The directory, which equals this save.
+    Cache(Checkpoint),
+    /// The latest checkpoint.
+    Restore,
+}
+
 /// Decides which files a placement's next process starts with, and prepares them.
 pub(crate) struct Directory {
     pub assignment: Arc<Assignment>,
@@ -78,10 +93,22 @@ impl Directory {
     /// # Errors
     /// Why no process can start.
     pub(crate) async fn claim(&self, order: &DesiredPlacement) -> Result<(), String> {
+        let store = self.assignment.context.facilities.state.clone();
+        if !self.assignment.context.facilities.separation.told.own_users {
+            // The program could read them, and the container may have served another namespace before.
+            let store = store.clone();
+            let name = order.spec.name.clone();
+            let is_foreign = move |marker: &Marker| {
+                marker
+                    .origin
+                    .as_ref()
+                    .is_none_or(|from| name_prefix(&from.agent) != name_prefix(&name))
+            };
+            blocking(move || store.evict_all(is_foreign)).await;
+        }
         if !order.spec.has_saves() {
             return Ok(());
         }
-        let store = self.assignment.context.facilities.state.clone();
         let home = self.assignment.home();
         let replica = self.assignment.replica;
         let origin = Marker::new(&self.assignment, order, None).origin;
@@ -98,33 +125,41 @@ impl Directory {
             .map_err(|error| format!("cannot create the state directory: {error}"))
     }
 
-    /// Whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
-    pub(crate) async fn is_current(&self, order: &DesiredPlacement) -> Option<bool> {
+    /// Decides whether the claimed directory has the replica's newest state. Returns `None` if the order ends before that is known.
+    pub(crate) async fn source(&self, order: &DesiredPlacement) -> Option<Source> {
         if !order.spec.has_saves() {
-            return Some(false);
+            return Some(Source::Restore);
         }
         let store = self.assignment.context.facilities.state.clone();
         let home = self.assignment.home();
         let replica = self.assignment.replica;
         let marker = blocking(move || Marker::read(&store.parent(&home, replica))).await;
         let Some(marker) = marker.filter(|marker| self.status.is_intact(marker)) else {
-            return Some(false);
+            return Some(Source::Restore);
         };
-        let (uplink, latest) = (&self.assignment.context.facilities.uplink, self.status.latest());
+        if marker.epoch == order.epoch {
+            return Some(Source::Directory);
+        }
+        if !marker.dirty {
+            let cached = self
+                .status
+                .latest()
+                .filter(|save| marker.is_cache_of(*save, order));
+            return Some(cached.map_or(Source::Restore, Source::Cache));
+        }
+        let uplink = &self.assignment.context.facilities.uplink;
         let mut pauses = PAUSES;
         let ask = async {
-            if marker.epoch == order.epoch || !marker.dirty {
-                return marker.epoch == order.epoch || marker.base == latest.map(|latest| latest.version);
-            }
             loop {
                 match unused::status(uplink, self.assignment.context.container, &marker).await {
-                    Some(status) => return status == DirectoryStatus::Current,
+                    Some(DirectoryStatus::Current) => return Source::Directory,
+                    Some(_) => return Source::Restore,
                     None => sleep(pauses.next_max_delay()).await,
                 }
             }
         };
         tokio::select! {
-            is_current = ask => Some(is_current),
+            source = ask => Some(source),
             () = self.assignment.dismissed(order) => None,
         }
     }
@@ -136,7 +171,7 @@ impl Directory {
     pub(crate) async fn prepare(
         &self,
         order: &DesiredPlacement,
-        keep: bool,
+        source: Source,
         owner: Option<Account>,
     ) -> Result<(), ProcessEnd> {
         if !order.spec.has_saves() {
@@ -152,7 +187,7 @@ impl Directory {
             let entry = store.parent(&home, replica);
             (
                 Marker::read(&entry).unwrap_or_default(),
-                keep && entry.join(DIR).is_dir(),
+                source != Source::Restore && entry.join(DIR).is_dir(),
                 entry,
             )
         })
@@ -161,45 +196,72 @@ impl Directory {
         let mut marker = Marker::new(&self.assignment, order, latest.map(|latest| latest.version));
         let is_restart = keep && old.epoch == marker.epoch;
         marker.inherited = old.inherited || old.dirty && old.epoch != marker.epoch;
-        let mut tree = None;
+        let cached = match source {
+            Source::Cache(save) if keep => Some(save),
+            _ => None,
+        };
         if keep {
             marker.synced = old.disk_has(latest);
-            (marker.unconfirmed, marker.flush_failed) = (old.unconfirmed, old.flush_failed);
+            marker.unconfirmed = old.unconfirmed;
+            marker.flush_failed = old.flush_failed;
+        }
+        let mut tree = None;
+        if let Some(save) = cached {
+            *saver = Saver::default();
+            tree = Some(self.use_cache(order, &entry, save).await?);
+        } else if keep {
             saver.reuse(is_restart);
         } else {
             *saver = Saver::default();
             if old.dirty {
-                self.with_image(order, &entry, owner, |image| image.collect())
+                self.with_image(order, &entry, owner, |image| image.collect().map(|()| false))
                     .await?;
             }
             tree = self.restorer.unpack(order, &entry, latest, owner).await?;
         }
         let restored = self.restorer.restore_volumes(order, latest).await?;
-        self.lay_out(order, &entry, keep, owner).await?;
+        let mut is_new_code = self.lay_out(order, &entry, keep, owner).await?;
         let lay_over = move |image: &ImageLayout<'_>| {
             if keep {
-                image.hand_over()
+                image.hand_over().map(|()| false)
             } else {
                 image.restore(|| ImageDir::find_all(image.spec, owner.is_none()))
             }
         };
-        self.with_image(order, &entry, owner, lay_over).await?;
-        if !keep || restored.contains(&true) {
+        is_new_code |= self.with_image(order, &entry, owner, lay_over).await?;
+        if keep {
+            // This changes the files' stamps, so it comes before the saver reads them.
+            let dir = entry.join(DIR);
+            let handed_over = blocking(move || ownership::hand_over(&dir, owner)).await;
+            handed_over.map_err(|error| not_restored(latest, &error))?;
+        }
+        // The managers hear of a start from the cache as of a restore: the replica may have left unsaved writes elsewhere.
+        if !keep || cached.is_some() || restored.contains(&true) {
             let services = self.assignment.context.facilities.clone();
             let entry = entry.clone();
             let spec = order.spec.clone();
             // A volume that was there already has to be compared with the save.
             let tree = tree.filter(|_| !restored.contains(&false));
             let may_go_back = !spec.keeps_only_volumes() || restored.contains(&true);
-            *saver = blocking(move || Saver::restored(&services, &spec, &entry, (latest, tree), may_go_back))
-                .await;
+            let followed = blocking(move || {
+                if let Some(tree) = tree.as_ref().filter(|_| !keep) {
+                    let scope = Scope::of(&spec, &entry, |id| services.bundles.path(id))?;
+                    finish_directories(&entry.join(DIR), &scope, tree, is_new_code)?;
+                }
+                let tree = tree.map(Arc::unwrap_or_clone);
+                Ok(Saver::restored(
+                    &services,
+                    &spec,
+                    &entry,
+                    (latest, tree),
+                    may_go_back,
+                ))
+            });
+            *saver = followed.await.map_err(|error| not_restored(latest, &error))?;
         }
         let should_flush = self.status.keeps_through_reboots();
         let prepared = blocking(move || {
             remove_archives(&entry)?;
-            if keep {
-                ownership::hand_over(&entry.join(DIR), owner)?;
-            }
             // The program syncs only its own writes, and assumes that the files that it finds are on the disk.
             if should_flush && !marker.synced {
                 marker.record_flush(&entry, flush_entry(&entry));
@@ -224,22 +286,37 @@ impl Directory {
         opened.and(written.map_err(|error| not_restored(latest, &error)))
     }
 
-    /// Lays the replica's files over its bundle.
+    /// Makes a cached directory equal to a restored one, and returns the tree of its save.
+    async fn use_cache(
+        &self,
+        order: &DesiredPlacement,
+        entry: &Path,
+        save: Checkpoint,
+    ) -> Result<Arc<Tree>, ProcessEnd> {
+        let (_, tree) = self.restorer.open(order, save, 0).await?;
+        let services = self.assignment.context.facilities.clone();
+        let spec = order.spec.clone();
+        let entry = entry.to_owned();
+        let cleaned = blocking(move || {
+            let scope = Scope::of(&spec, &entry, |id| services.bundles.path(id))?;
+            leftovers::remove(&entry.join(DIR), &scope, &tree).map(|()| tree)
+        });
+        cleaned.await.map_err(|error| not_restored(Some(save), &error))
+    }
+
+    /// Lays the replica's files over its bundle. Returns whether they were saved with another one.
     async fn lay_out(
         &self,
         order: &DesiredPlacement,
         entry: &Path,
         is_in_place: bool,
         owner: Option<Account>,
-    ) -> Result<(), ProcessEnd> {
+    ) -> Result<bool, ProcessEnd> {
         let (spec, generation, entry) = (order.spec.clone(), order.generation, entry.to_owned());
-        let code = spec
-            .bundles
-            .as_ref()
-            .filter(|_| spec.keeps_code())
-            .map(|bundles| bundles.code);
-        let bundle = code.map(|id| (id, self.assignment.context.facilities.bundles.path(id)));
+        let services = self.assignment.context.facilities.clone();
         let prepared = blocking(move || {
+            let bundles = spec.bundles.as_ref().filter(|_| spec.keeps_code());
+            let bundle = bundles.map(|bundles| services.bundles.code(bundles));
             Layout {
                 entry: &entry,
                 spec: &spec,
@@ -261,10 +338,10 @@ impl Directory {
         order: &DesiredPlacement,
         entry: &Path,
         owner: Option<Account>,
-        step: impl FnOnce(&ImageLayout<'_>) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), ProcessEnd> {
+        step: impl FnOnce(&ImageLayout<'_>) -> io::Result<bool> + Send + 'static,
+    ) -> Result<bool, ProcessEnd> {
         if !order.spec.keeps_image_changes() {
-            return Ok(());
+            return Ok(false);
         }
         let store = self.assignment.context.facilities.state.clone();
         let (spec, entry) = (order.spec.clone(), entry.to_owned());
@@ -273,6 +350,7 @@ impl Directory {
             if store.has_other_unsaved(&entry) {
                 return Err(io::Error::other("they have unsaved changes of another replica"));
             }
+            store.evict_all(|_| true);
             step(&ImageLayout {
                 entry: &entry,
                 originals: &store.originals(),

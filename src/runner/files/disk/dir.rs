@@ -2,15 +2,16 @@
 
 use std::{
     ffi::OsStr,
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder, File, Permissions},
     io::{self, Write},
     os::{
         fd::AsRawFd,
-        unix::fs::{DirBuilderExt, OpenOptionsExt},
+        unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     },
     path::{Path, PathBuf},
 };
 
+use nix::unistd::Uid;
 use rustix::fs::FileType;
 
 use super::{ignore_absent, nofollow, ownership::give};
@@ -18,7 +19,27 @@ use crate::isolation::account::Account;
 
 pub(crate) struct Dir(pub File);
 
+/// Adds the owner's permissions that an entry lacks. Root needs none, and any other runner shares its user with the program, which
+/// may have taken them away.
+pub(crate) fn allow(path: &Path, needed: u32) -> io::Result<()> {
+    let user = Uid::effective();
+    if user.is_root() {
+        return Ok(());
+    }
+    let found = path.symlink_metadata()?;
+    if found.uid() == user.as_raw() && found.mode() & needed != needed && !found.is_symlink() {
+        fs::set_permissions(path, Permissions::from_mode(found.mode() | needed))?;
+    }
+    Ok(())
+}
+
 impl Dir {
+    /// Opens a directory in order to change it.
+    pub(crate) fn open_to_change(path: &Path) -> io::Result<Self> {
+        allow(path, 0o700)?;
+        Self::open(path)
+    }
+
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         nofollow::open_root(path).map(Self)
     }

@@ -1,7 +1,9 @@
 //! Opens, syncs and hands over files that belong to an agent. Everything here blocks.
 
+pub(crate) mod blocks;
 pub(crate) mod dir;
 pub(crate) mod flush;
+pub(crate) mod metadata;
 pub(crate) mod nofollow;
 pub(crate) mod ownership;
 

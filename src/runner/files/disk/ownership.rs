@@ -1,14 +1,18 @@
 //! Gives a state directory to the user of its replica's next process.
 
 use std::{
+    ffi::OsStr,
     fs::File,
     io,
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown, lchown},
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{MetadataExt, OpenOptionsExt, fchown, lchown},
+    },
     path::Path,
 };
 
 use nix::unistd::{Gid, Uid};
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, chownat, openat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, chownat, fchmod, openat, statat};
 
 use crate::isolation::account::Account;
 
@@ -73,6 +77,14 @@ fn change_children(dir: &File, from: u32, to: (u32, u32), depth: usize) -> io::R
         if found.st_uid == from && !is_shared {
             let (user, group) = (rustix::fs::Uid::from_raw(to.0), rustix::fs::Gid::from_raw(to.1));
             chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+            // That has cleared a file's setuid and setgid bits.
+            if found.st_mode & 0o6000 != 0
+                && let Some((file, now)) =
+                    super::nofollow::open(dir, OsStr::from_bytes(name.to_bytes()), FileType::RegularFile)?
+                && now.st_uid == to.0
+            {
+                fchmod(file, Mode::from_raw_mode(found.st_mode))?;
+            }
         }
     }
     Ok(())

@@ -7,26 +7,13 @@ use std::{
     path::Path,
 };
 
-use nix::unistd::Uid;
-
 use crate::{
-    archive::DIRECTORY_MODES,
+    archive::PERMISSION_BITS,
     files::{
-        disk::{dir::Dir, ignore_absent},
+        disk::{ignore_absent, metadata},
         kept::volumes::ignore_denied,
     },
 };
-
-/// Opens a directory in order to change it. A program that shares the runner's user may have made it read-only.
-pub(super) fn open(path: &Path) -> io::Result<Dir> {
-    let dir = Dir::open(path)?;
-    let (found, user) = (dir.0.metadata()?, Uid::effective());
-    if !user.is_root() && found.uid() == user.as_raw() && found.mode() & 0o700 != 0o700 {
-        dir.0
-            .set_permissions(Permissions::from_mode(found.mode() | 0o700))?;
-    }
-    Ok(dir)
-}
 
 /// Gives an entry the owner and the permissions of another.
 pub(super) fn set_access(path: &Path, like: &Metadata) -> io::Result<()> {
@@ -34,11 +21,7 @@ pub(super) fn set_access(path: &Path, like: &Metadata) -> io::Result<()> {
     if like.is_symlink() {
         return Ok(());
     }
-    let mode = if like.is_dir() {
-        like.mode() & DIRECTORY_MODES | 0o700
-    } else {
-        like.mode() & 0o777
-    };
+    let mode = like.mode() & PERMISSION_BITS | if like.is_dir() { 0o700 } else { 0 };
     ignore_denied(fs::set_permissions(path, Permissions::from_mode(mode)))
 }
 
@@ -57,7 +40,9 @@ pub(super) fn entry(from: &Path, to: &Path) -> io::Result<()> {
             .mode(0o600)
             .custom_flags(nix::libc::O_NOFOLLOW)
             .open(to)?;
-        io::copy(&mut File::open(from)?, &mut file)?;
+        let mut source = File::open(from)?;
+        io::copy(&mut source, &mut file)?;
+        ignore_denied(metadata::set_attributes(&file, &metadata::attributes(&source)?))?;
         ignore_denied(file.set_modified(found.modified()?))?;
     }
     set_access(to, &found)

@@ -73,7 +73,7 @@ impl Merge<'_> {
         fs::create_dir_all(&place.path)?;
         let at = state.at(&place.name);
         let saved = match state.kind(&place.name)? {
-            Some(FileType::Directory) => Some(copy::open(&at)?),
+            Some(FileType::Directory) => Some(Dir::open_to_change(&at)?),
             _ => ignore_absent(fs::remove_file(&at)).map(|()| None)?,
         };
         if let Some(saved) = &saved {
@@ -81,7 +81,7 @@ impl Merge<'_> {
         }
         self.merge_children(
             place,
-            &copy::open(&place.path)?,
+            &Dir::open_to_change(&place.path)?,
             saved.as_ref(),
             &place.name,
             false,
@@ -101,7 +101,7 @@ impl Merge<'_> {
                     removal::remove(&at)?;
                     continue;
                 }
-                self.prune(place, &copy::open(&at)?, &inner)?;
+                self.prune(place, &Dir::open_to_change(&at)?, &inner)?;
                 if self.old.get(&inner) == Some(&Original::Directory) {
                     ignore_denied(fs::remove_dir(&at))?;
                 }
@@ -205,7 +205,13 @@ impl Merge<'_> {
                     if next.is_none() {
                         copy::set_access(&dir.at(name), &parent.at(name).symlink_metadata()?)?;
                     }
-                    self.merge_children(place, &inner, Some(&copy::open(&parent.at(name))?), path, false)?;
+                    self.merge_children(
+                        place,
+                        &inner,
+                        Some(&Dir::open_to_change(&parent.at(name))?),
+                        path,
+                        false,
+                    )?;
                     return ignore_denied(fs::remove_dir(parent.at(name)));
                 }
                 if dir.kind(name)? == Some(FileType::Directory) {
@@ -235,7 +241,7 @@ impl Merge<'_> {
             fs::create_dir(&at)?;
             copy::set_access(&at, &like.symlink_metadata()?)?;
         }
-        copy::open(&at)
+        Dir::open_to_change(&at)
     }
 
     fn place(&mut self, saved: &Dir, dir: &Dir, path: &Path) -> io::Result<()> {
@@ -270,7 +276,7 @@ impl Merge<'_> {
         let at = dir.at(name_of(path));
         ignore_denied(match dir.kind(name_of(path))? {
             None => Ok(()),
-            Some(FileType::Directory) => copy::open(&at).and_then(|inner| {
+            Some(FileType::Directory) => Dir::open_to_change(&at).and_then(|inner| {
                 for path in nofollow::list(&inner.0)?.iter().map(|name| path.join(name)) {
                     if !place.excludes(&path) {
                         self.remove(place, &inner, &path)?;
@@ -307,7 +313,7 @@ impl Merge<'_> {
             self.place(saved, dir, path)
         } else if matches!(found, None | Some(FileType::Directory)) {
             self.provide(dir, path, &from).and_then(|inner| {
-                let saved = copy::open(&from)?;
+                let saved = Dir::open_to_change(&from)?;
                 for name in nofollow::list(&saved.0)? {
                     self.add(&inner, &saved, &path.join(name))?;
                 }

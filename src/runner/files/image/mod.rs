@@ -51,11 +51,14 @@ pub(crate) struct ImageLayout<'a> {
 
 impl ImageLayout<'_> {
     /// Gives the container's directories the content of the save that was just unpacked. `find` lists them at the first start.
-    pub(crate) fn restore(&self, find: impl FnOnce() -> io::Result<Vec<ImageDir>>) -> io::Result<()> {
+    ///
+    /// Returns whether the save is from another image.
+    pub(crate) fn restore(&self, find: impl FnOnce() -> io::Result<Vec<ImageDir>>) -> io::Result<bool> {
         let originals = Originals::provide(self.originals, find)?;
         let state = Dir::open(&self.entry.join(DIR))?;
+        let old = read_index(self.entry)?;
         let mut merge = Merge {
-            old: &read_index(self.entry)?,
+            old: &old,
             originals: &originals,
             spec: self.spec,
             own: BTreeSet::new(),
@@ -78,7 +81,8 @@ impl ImageLayout<'_> {
             ..originals.index.clone()
         };
         index.write(&open_files(self.entry)?.provide(IMAGE, None)?)?;
-        ImageDir::write_all(&originals.dirs, self.entry)
+        ImageDir::write_all(&originals.dirs, self.entry)?;
+        Ok(old.dirs != index.dirs)
     }
 
     /// Gives the files that the replica's previous user has written to its next one. Call it before the state directory changes hands.
@@ -117,7 +121,9 @@ fn collect(index: &Index, place: &ImageDir, dir: &Dir, path: &Path, state: &Dir)
             continue;
         }
         match dir.kind(&name)? {
-            Some(FileType::Directory) => collect(index, place, &copy::open(&dir.at(&name))?, &inner, state)?,
+            Some(FileType::Directory) => {
+                collect(index, place, &Dir::open_to_change(&dir.at(&name))?, &inner, state)?
+            }
             Some(FileType::RegularFile | FileType::Symlink) if !index.matches(&dir.0, &inner)? => {
                 let to = state.provide(path, None)?;
                 copy::transfer(&dir.at(&name), &to.at(&name))?;

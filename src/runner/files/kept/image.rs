@@ -22,8 +22,8 @@ use super::{
 use crate::{
     files::disk::dir::Dir,
     model::{
-        AgentSpec, IMAGE_FILES_PREFIX, IMAGE_VOLUMES_FILE, IMAGE_WORKDIR_FILE, Mount, MountKind,
-        SAVED_WORKDIR,
+        AgentSpec, IMAGE_FILES_PREFIX, IMAGE_VOLUMES_FILE, IMAGE_WORKDIR_FILE, KEPT_FILES_ROOT, Mount,
+        MountKind, SAVED_WORKDIR,
     },
 };
 
@@ -63,13 +63,10 @@ impl ImageDir {
         }
         // Any other user gets a private home.
         let home = env::var("HOME").ok().filter(|_| is_image_user);
-        Ok(Self::choose(
-            spec,
-            &workdir,
-            home.as_deref(),
-            &mounts,
-            &mount_points()?,
-        ))
+        // The runner's own directory may be below the `WORKDIR`, and is left out as a mount is.
+        let mut points = mount_points()?;
+        points.push(KEPT_FILES_ROOT.into());
+        Ok(Self::choose(spec, &workdir, home.as_deref(), &mounts, &points))
     }
 
     /// `points` are the container's mount points.

@@ -10,13 +10,14 @@ use std::{
     io::{self, Read},
     os::unix::{ffi::OsStrExt, fs::MetadataExt},
     path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use rustix::fs::{FileType, readlinkat};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bundles::copy::PACKAGES,
+    bundles::{code::Code, copy::PACKAGES},
     files::disk::{dir::Dir, nofollow},
     model::{BundleId, Generation, text::sanitize},
     save_format::content_hash,
@@ -52,7 +53,7 @@ pub(crate) enum Original {
         is_executable: bool,
     },
     Link(OsString),
-    /// A directory of dependencies, or an entry of an image that the runner cannot read. It is not saved, and each deploy replaces it.
+    /// A directory of dependencies, or an entry of an image that the runner cannot read. It is not saved, and a deploy may replace it.
     Packages,
 }
 
@@ -73,6 +74,30 @@ pub(crate) struct Index {
     pub(crate) replaced: BTreeSet<OsString>,
     pub(crate) generation: Generation,
     pub(crate) previous: Option<BundleId>,
+    /// Appended to the encoding of the other fields, where runners before version 0.5 ignore it.
+    #[serde(skip)]
+    pub(crate) origins: Origins,
+}
+
+/// Where and when the entries of a bundle came from. This is a stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origins {
+    /// The entries that are bundles of their own.
+    pub(crate) parts: BTreeMap<OsString, BundleId>,
+    /// When the replica got its first bundle, in seconds since the Unix epoch, and when it got each file that has changed since.
+    /// A bundle has no times, and its files must have the same ones in every container.
+    first: u64,
+    changed: BTreeMap<OsString, u64>,
+}
+
+impl Origins {
+    /// The modification time of a bundled file.
+    pub(crate) fn time_of(&self, path: &Path) -> Option<SystemTime> {
+        let seconds = self.changed.get(path.as_os_str()).unwrap_or(&self.first);
+        UNIX_EPOCH
+            .checked_add(Duration::from_secs(*seconds))
+            .filter(|_| *seconds != 0)
+    }
 }
 
 /// The paths of all files of the SQLite database that `path` would belong to. The database itself is last.
@@ -97,37 +122,91 @@ pub(crate) fn name_of(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
+/// Describes an entry of an unpacked bundle.
+fn describe(path: &Path) -> io::Result<Original> {
+    let found = path.symlink_metadata()?;
+    Ok(if found.is_symlink() {
+        Original::Link(fs::read_link(path)?.into())
+    } else if found.is_file() {
+        Original::File {
+            size: found.len(),
+            hash: content_hash(File::open(path)?)?,
+            is_executable: found.mode() & 0o100 != 0,
+        }
+    } else if path.ends_with(PACKAGES) {
+        Original::Packages
+    } else {
+        Original::Directory
+    })
+}
+
 impl Index {
-    pub(crate) fn of_bundle(id: BundleId, root: &Path) -> io::Result<Self> {
-        let (mut dirs, mut pending) = (BTreeMap::new(), vec![PathBuf::new()]);
+    /// Describes unpacked code. The files that it shares with `old` keep their times, and its unchanged parts are not read.
+    pub(crate) fn of_bundle(code: &Code, old: &Self) -> io::Result<Self> {
+        let mut index = Self {
+            bundle: Some(code.id),
+            ..Self::default()
+        };
+        let mut pending = vec![PathBuf::new()];
         while let Some(dir) = pending.pop() {
             let mut entries = BTreeMap::new();
-            for entry in fs::read_dir(root.join(&dir))? {
-                let entry = entry?;
-                let (name, found) = (entry.file_name(), entry.metadata()?);
-                let original = if found.is_symlink() {
-                    Original::Link(fs::read_link(entry.path())?.into())
-                } else if found.is_file() {
-                    Original::File {
-                        size: found.len(),
-                        hash: content_hash(File::open(entry.path())?)?,
-                        is_executable: found.mode() & 0o100 != 0,
+            for name in code.list(&dir)? {
+                let path = dir.join(&name);
+                if let Some(part) = code.part_at(&path) {
+                    index.origins.parts.insert(path.clone().into(), part);
+                }
+                let original = match old.get(&path) {
+                    Some(known) if old.has_same_part(&index, &path) && *known != Original::Directory => {
+                        known.clone()
                     }
-                } else if name == PACKAGES {
-                    Original::Packages
-                } else {
-                    pending.push(dir.join(&name));
-                    Original::Directory
+                    _ => describe(&code.locate(&path))?,
                 };
+                if original == Original::Directory {
+                    pending.push(path);
+                }
                 entries.insert(name, original);
             }
-            dirs.insert(dir.into(), entries);
+            index.dirs.insert(dir.into(), entries);
         }
-        Ok(Self {
-            bundle: Some(id),
-            dirs,
-            ..Self::default()
-        })
+        index.inherit_times(old);
+        Ok(index)
+    }
+
+    fn inherit_times(&mut self, old: &Self) {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        if old.origins.first == 0 {
+            self.origins.first = now;
+            return;
+        }
+        self.origins.first = old.origins.first;
+        // Python takes a file with the same size and second for the source of its cached bytecode.
+        let latest = old
+            .origins
+            .changed
+            .values()
+            .fold(old.origins.first, |a, b| a.max(*b));
+        let now = now.max(latest.saturating_add(1));
+        for (dir, entries) in &self.dirs {
+            for (name, original) in entries
+                .iter()
+                .filter(|(_, one)| matches!(one, Original::File { .. }))
+            {
+                let path = Path::new(dir).join(name);
+                let kept = old.origins.changed.get(path.as_os_str()).copied();
+                let time = if old.get(&path) == Some(original) {
+                    kept
+                } else {
+                    Some(now)
+                };
+                self.origins.changed.extend(time.map(|time| (path.into(), time)));
+            }
+        }
+    }
+
+    /// Whether an entry comes from the same bundle of its own in both.
+    pub(crate) fn has_same_part(&self, other: &Self, path: &Path) -> bool {
+        let [own, theirs] = [self, other].map(|index| index.origins.parts.get(path.as_os_str()));
+        own.is_some() && own == theirs
     }
 
     /// The index in a replica's `files`, or an empty one.
@@ -151,14 +230,24 @@ impl Index {
                     .chain(index.attempted.keys())
                     .all(|dir| dir.len() <= crate::archive::MAX_PATH_BYTES)
         };
-        postcard::from_bytes(&bytes)
+        let decode = || {
+            let (mut index, rest) = postcard::take_from_bytes::<Self>(&bytes)?;
+            if !rest.is_empty() {
+                index.origins = postcard::from_bytes(rest)?;
+            }
+            postcard::Result::Ok(index)
+        };
+        decode()
             .ok()
             .filter(is_sound)
             .ok_or_else(|| io::Error::other("`code.index` is damaged"))
     }
 
     pub(crate) fn write(&self, files: &Dir) -> io::Result<()> {
-        files.write(FILE, &postcard::to_stdvec(self).map_err(io::Error::other)?)
+        files.write(
+            FILE,
+            &postcard::to_stdvec(&(self, &self.origins)).map_err(io::Error::other)?,
+        )
     }
 
     pub(crate) fn get(&self, path: &Path) -> Option<&Original> {
@@ -244,6 +333,11 @@ impl Index {
             previous: self.bundle.or(self.previous),
             ..self.clone()
         };
+        // A crash may leave any of the parts that change.
+        index
+            .origins
+            .parts
+            .retain(|path, _| self.has_same_part(next, path.as_ref()));
         for (dir, entries) in self.dirs.iter().chain(&next.dirs) {
             for name in entries.keys() {
                 let path = Path::new(dir).join(name);

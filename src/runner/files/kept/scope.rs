@@ -3,11 +3,13 @@
 //! Paths are those of the save.
 
 use std::{
+    collections::BTreeSet,
     ffi::{OsStr, OsString},
     fs::{self, File},
     io::{self, Read},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -21,15 +23,28 @@ use super::{
     volumes::{self, Volume},
 };
 use crate::{
+    bundles::code::Code,
     files::disk::{dir::Dir, nofollow},
-    model::{AgentSpec, BundleId, is_in_image},
+    model::{AgentSpec, BundleId, is_in_image, text::sanitize},
 };
 
 pub(crate) const BYTECODE: &str = "__pycache__";
 
 /// The file that [marks a directory as a cache](https://bford.info/cachedir/), and its first bytes.
-pub(crate) const CACHE_TAG: &str = "CACHEDIR.TAG";
+const CACHE_TAG: &str = "CACHEDIR.TAG";
 const CACHE_SIGNATURE: [u8; 43] = *b"Signature: 8a477f597d28d172789f06886806bc55";
+
+/// The file that [marks a virtual environment](https://peps.python.org/pep-0405/). uv tags those as caches, but nothing reinstalls
+/// their packages.
+const ENVIRONMENT: &str = "pyvenv.cfg";
+
+/// The cache directories that a replica's reason names.
+const NAMED: usize = 3;
+
+/// Whether a file has a name that decides if its directory is a cache.
+pub(crate) fn decides_cache(path: &Path) -> bool {
+    path.ends_with(CACHE_TAG) || path.ends_with(ENVIRONMENT)
+}
 
 /// The default is the state directory alone.
 #[derive(Default)]
@@ -40,7 +55,7 @@ pub(crate) struct Scope {
     excluded: Option<Gitignore>,
     /// It is empty if the code is not laid over a bundle, and is then saved as it is.
     index: Index,
-    bundle: PathBuf,
+    code: Option<Code>,
     kept: Vec<String>,
     image_dirs: Vec<ImageDir>,
     image: Index,
@@ -82,7 +97,7 @@ impl Scope {
             files: Some(files),
             volumes: Volume::all_saved(spec)?,
             excluded: excluded.build().ok(),
-            bundle: index.bundle.map(bundle).unwrap_or_default(),
+            code: spec.bundles.as_deref().map(|bundles| Code::of(bundles, bundle)),
             index,
             kept: spec.kept_files().to_vec(),
         })
@@ -146,6 +161,11 @@ impl Scope {
         code.or(is_in_image(path).then_some((&self.image, path)))
     }
 
+    /// Whether a path is in the code or in the image.
+    pub(crate) fn has_originals(&self, path: &Path) -> bool {
+        self.index_of(path).is_some()
+    }
+
     /// Whether an entry is saved with its owner.
     pub(crate) fn has_owner(&self, path: &Path) -> bool {
         self.is_in_volume(path) || is_in_image(path)
@@ -169,9 +189,7 @@ impl Scope {
 
     /// Whether an entry is left out because of its path.
     pub(crate) fn excludes(&self, path: &Path, is_dir: bool) -> bool {
-        if self.image_dirs.iter().any(|one| one.excludes(path))
-            || self.image.get(path) == Some(&Original::Packages)
-        {
+        if self.is_foreign(path) || self.image.get(path) == Some(&Original::Packages) {
             return true;
         }
         let Some(inner) = self.optional(path) else {
@@ -184,10 +202,32 @@ impl Scope {
             .as_ref()
             .map(|all| all.matched(subject, is_dir))
             .filter(|matched| !matched.is_none());
-        let is_cache =
-            inner.ends_with(BYTECODE) || below(path, CODE).is_none() && inner == Path::new(".cache");
         self.original(path) == Some(&Original::Packages)
-            || matched.map_or(is_cache, |matched| matched.is_ignore())
+            || matched.map_or_else(|| self.has_cache_name(path), |matched| matched.is_ignore())
+    }
+
+    /// Whether an entry has the name of a well-known cache.
+    pub(crate) fn has_cache_name(&self, path: &Path) -> bool {
+        self.optional(path).is_some_and(|inner| {
+            inner.ends_with(BYTECODE) || below(path, CODE).is_none() && inner == Path::new(".cache")
+        })
+    }
+
+    /// Whether an entry is in a directory of the image, but is not one of the replica's kept files.
+    pub(crate) fn is_foreign(&self, path: &Path) -> bool {
+        self.image_dirs.iter().any(|one| one.excludes(path))
+    }
+
+    /// The clause about the tagged cache directories that saves leave out.
+    pub(crate) fn describe_caches(&self, caches: &BTreeSet<Arc<Path>>) -> Option<String> {
+        let name = |path: &Arc<Path>| {
+            let home = below(path, HOME).map(|inner| Path::new("~").join(inner));
+            let shown = home.or_else(|| self.optional(path).map(Path::to_owned));
+            Some(sanitize(&shown?.to_string_lossy(), 40).replace([';', ':'], "?"))
+        };
+        let names = Vec::from_iter(caches.iter().filter_map(name).take(NAMED)).join(", ");
+        let more = if caches.len() > NAMED { " and more" } else { "" };
+        (!names.is_empty()).then(|| format!("directories with a CACHEDIR.TAG are not saved ({names}{more})"))
     }
 
     /// Whether an open directory is left out because it has a cache tag.
@@ -201,6 +241,7 @@ impl Scope {
                 .ok()
                 .flatten()
                 .is_some_and(|(mut tag, _)| tag.read_exact(&mut start).is_ok() && start == CACHE_SIGNATURE)
+            && matches!(nofollow::stat(dir, ENVIRONMENT.as_ref()), Ok(None))
     }
 
     pub(crate) fn original(&self, path: &Path) -> Option<&Original> {
@@ -233,7 +274,10 @@ impl Scope {
                 // A large file is a read-only link to the bundle's, and need not be read if the agent is another user.
                 (0o444, false) | (0o555, true) if stat.st_nlink > 1 => {
                     if parent.metadata()?.uid() != stat.st_uid
-                        && self.bundle.join(inner).symlink_metadata().is_ok_and(is_shared)
+                        && self
+                            .code
+                            .iter()
+                            .any(|code| code.locate(inner).symlink_metadata().is_ok_and(is_shared))
                     {
                         return Ok(true);
                     }

@@ -6,13 +6,13 @@
 //! save, the runner marks the existing volumes itself.
 
 use std::{
-    fs::{self, File},
-    io::{self, Read},
+    fs::{self, DirBuilder, File},
+    io,
     os::{
         fd::AsRawFd,
         unix::{
             ffi::OsStrExt,
-            fs::{MetadataExt, lchown},
+            fs::{DirBuilderExt, MetadataExt, lchown},
         },
     },
     path::{Path, PathBuf},
@@ -22,11 +22,8 @@ use rustix::fs::{FileType, syncfs};
 
 use crate::{
     agents::removal,
-    archive::{self, Kind},
     files::disk::{dir::Dir, ignore_absent},
-    model::{
-        AgentKind, AgentSpec, IMAGE_VOLUMES_FILE, Mount, MountKind, RESTORE_DIR, RESTORE_PENDING, error_chain,
-    },
+    model::{AgentKind, AgentSpec, IMAGE_VOLUMES_FILE, Mount, MountKind, RESTORE_DIR, RESTORE_PENDING},
 };
 
 /// The start of a volume's name in a save.
@@ -187,15 +184,16 @@ impl Volume {
         self.dir.0.sync_all()
     }
 
-    /// Fills a new volume from an archive of its part of a save. If that is empty, the volume keeps its first files.
-    pub(crate) fn restore(&self, from: impl Read) -> io::Result<()> {
+    /// Fills a new volume from a save. `unpack` gets an empty directory, in which it creates the volume's entry. If the save
+    /// has none, the volume keeps its first files.
+    pub(crate) fn restore(&self, unpack: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
         let own = Dir::open(&self.dir.at(RESTORE_DIR))?;
         let (unpacked, root) = (own.at(UNPACKED), own.at(UNPACKED).join(&self.name));
         if own.kind(UNPACKED)? == Some(FileType::Directory) {
             removal::remove(&unpacked)?;
         }
-        archive::unpack(from, &unpacked, Kind::Volume)
-            .map_err(|error| io::Error::other(error_chain(&error)))?;
+        DirBuilder::new().mode(0o700).create(&unpacked)?;
+        unpack(&unpacked)?;
         if Dir::open(&unpacked)?.kind(&self.name)? == Some(FileType::Directory) {
             self.clear(Path::new(""))?;
             self.move_in(&root, Path::new(""))?;

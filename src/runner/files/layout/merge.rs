@@ -19,6 +19,7 @@ use std::{
     ffi::{OsStr, OsString},
     fs::{self, File},
     io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -27,7 +28,7 @@ use rustix::fs::FileType;
 use super::sides::Sides;
 use crate::{
     agents::removal,
-    bundles::copy,
+    bundles::{code::Code, copy},
     files::{
         disk::{dir::Dir, nofollow},
         kept::{
@@ -58,7 +59,7 @@ pub(super) struct Merge<'a> {
     pub old: &'a Index,
     pub new: Index,
     /// The unpacked next bundle.
-    pub bundle: &'a Path,
+    pub bundle: &'a Code,
     pub kept: &'a [String],
     pub sides: &'a Sides,
     pub owner: Option<Account>,
@@ -147,6 +148,15 @@ impl Merge<'_> {
         let was = |kind: Original| old.versions(path).any(|one| *one == kind);
         let (is_directory, is_listed) = (next == Some(Original::Directory), is_listed(self.kept, path));
         let is_interrupted = old.attempts(path).is_some();
+        // An unchanged part is neither read nor linked again. A replica's own file in its place would stay in any case.
+        if old.has_same_part(&self.new, path)
+            && is_complete
+            && !(is_interrupted || is_protected || is_listed || old.hidden.contains(path.as_os_str()))
+            && dir.kind(name)?.is_some()
+        {
+            self.new.own.extend(old.own.get(path.as_os_str()).cloned());
+            return Ok(());
+        }
         let found = match dir.kind(name)? {
             None if is_complete && old.get(path).is_some() && !was(Original::Packages) && !is_interrupted => {
                 Found::Deleted
@@ -232,13 +242,24 @@ impl Merge<'_> {
 
     /// Copies an entry of the bundle. A partial copy would pass for the replica's, so it gets its name last.
     fn place(&self, at: &Path, path: &Path) -> io::Result<()> {
-        let (from, new) = (self.bundle.join(path), self.scratch.join("new"));
+        let from = self.bundle.locate(path);
+        let new = self.scratch.join("new");
         let is_data = || {
             is_listed(self.kept, path)
-                || File::open(self.bundle)
-                    .is_ok_and(|root| nofollow::is_sqlite(&root, database_files(path)[3].as_os_str()))
+                || File::open(from.with_file_name(""))
+                    .is_ok_and(|dir| nofollow::is_sqlite(&dir, name_of(&database_files(path)[3])))
         };
         copy::entry(&from, &new, self.owner, &is_data)?;
+        // A file that is shared with the bundle keeps the bundle's time.
+        let found = new.symlink_metadata()?;
+        if let Some(time) = self
+            .new
+            .origins
+            .time_of(path)
+            .filter(|_| found.is_file() && found.nlink() == 1)
+        {
+            File::open(&new)?.set_modified(time)?;
+        }
         fs::rename(new, at)
     }
 
@@ -269,9 +290,6 @@ impl Merge<'_> {
     }
 
     fn discard(&self, at: &Path) -> io::Result<()> {
-        let trash = self.scratch.join("trash");
-        fs::create_dir(&trash)?;
-        fs::rename(at, trash.join("old"))?;
-        removal::remove(&trash)
+        removal::discard(at, &self.scratch.join("trash"))
     }
 }

@@ -7,7 +7,7 @@ use std::{
     fs::{self, DirBuilder, File, Permissions},
     io,
     os::unix::fs::{DirBuilderExt, PermissionsExt, fchown},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use nix::unistd::{Gid, Uid};
@@ -15,6 +15,7 @@ use nix::unistd::{Gid, Uid};
 use self::{merge::Merge, sides::Sides};
 use crate::{
     agents::removal,
+    bundles::code::Code,
     files::{
         disk::{
             DIR,
@@ -30,7 +31,7 @@ use crate::{
         },
     },
     isolation::account::Account,
-    model::{AgentSpec, BundleId, Generation},
+    model::{AgentSpec, Generation},
 };
 
 const SCRATCH: &str = "scratch";
@@ -42,14 +43,15 @@ pub(crate) struct Layout<'a> {
     pub spec: &'a AgentSpec,
     pub generation: Generation,
     /// The unpacked code, if the replica has a writable copy.
-    pub bundle: Option<(BundleId, PathBuf)>,
+    pub bundle: Option<Code>,
     pub owner: Option<Account>,
     /// Whether the files may be the only copy, and were not just restored.
     pub is_in_place: bool,
 }
 
 impl Layout<'_> {
-    pub(crate) fn prepare(&self) -> io::Result<()> {
+    /// Returns whether the code differs from that with which the files were saved.
+    pub(crate) fn prepare(&self) -> io::Result<bool> {
         let (used, saved) = (self.entry.join(FILES), self.entry.join(DIR).join(SAVED_FILES));
         let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
         if !is_dir(&used) {
@@ -57,7 +59,7 @@ impl Layout<'_> {
         }
         let state = Dir::open(&self.entry.join(DIR))?;
         match (self.spec.keeps_files(), is_dir(&used)) {
-            (false, false) => return relink_kept_files(&state, self.spec.kept_files()),
+            (false, false) => return relink_kept_files(&state, self.spec.kept_files()).map(|()| false),
             (false, true) => {
                 for dir in [CODE, HOME, REPLACED]
                     .map(|name| used.join(name))
@@ -67,7 +69,7 @@ impl Layout<'_> {
                     ignore_absent(ownership::hand_over(dir, self.owner))?;
                 }
                 fs::rename(used, state.at(SAVED_FILES))?;
-                return relink_kept_files(&state, self.spec.kept_files());
+                return relink_kept_files(&state, self.spec.kept_files()).map(|()| false);
             }
             (true, false) if is_dir(&saved) => fs::rename(state.at(SAVED_FILES), &used)?,
             (true, _) => {}
@@ -84,12 +86,12 @@ impl Layout<'_> {
             }
         }
         ignore_absent(ownership::give(&files.at(local_checkpoint::FILE), self.owner))?;
-        let Some((id, bundle)) = &self.bundle else {
-            return Ok(());
+        let Some(bundle) = &self.bundle else {
+            return Ok(false);
         };
         let code = Dir::open(&files.at(CODE))?;
         unlink_kept_files(self.entry, &code, self.spec.kept_files(), self.owner)?;
-        self.merge(&files, &code, *id, bundle)?;
+        let is_new_code = self.merge(&files, &code, bundle)?;
         // A program may rely on the directories of its `keep_files`. Where one cannot be created, it gets its own error.
         let parents = self
             .spec
@@ -100,20 +102,21 @@ impl Layout<'_> {
         if self.spec.has_state_dir() {
             add_aliases(&state, self.spec.kept_files());
         }
-        Ok(())
+        Ok(is_new_code)
     }
 
-    fn merge(&self, files: &Dir, code: &Dir, id: BundleId, bundle: &Path) -> io::Result<()> {
+    fn merge(&self, files: &Dir, code: &Dir, bundle: &Code) -> io::Result<bool> {
+        let id = bundle.id;
         let (old, is_complete) = (Index::read(files)?, self.entry.join(COMPLETE).try_exists()?);
         let sides = Sides::new(self.spec);
         let is_laid_out = old.bundle == Some(id) && is_complete;
         let new = match old.bundle == Some(id) {
-            true if is_laid_out && !sides.replaces_any(&old.hidden) => return Ok(()),
+            true if is_laid_out && !sides.replaces_any(&old.hidden) => return Ok(false),
             true => old.clone(),
             false => Index {
                 generation: self.generation,
                 previous: old.bundle.or(old.previous),
-                ..Index::of_bundle(id, bundle)?
+                ..Index::of_bundle(bundle, &old)?
             },
         };
         // If a rollback follows a crash, the files of the unfinished deploy must not pass for the replica's.
@@ -143,7 +146,8 @@ impl Layout<'_> {
             new.write(files)?;
         }
         File::create(self.entry.join(COMPLETE))?;
-        sync_dir(self.entry)
+        sync_dir(self.entry)?;
+        Ok(old.bundle != Some(id))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Downloads an incremental save as a tar archive: into a new state directory, or into a file.
+//! Downloads an incremental save: the blocks that a directory lacks, or a tar archive into a file.
 
 use std::{
     io::{self, Cursor, Read},
@@ -13,6 +13,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::plan::Plan;
 use crate::{
     agents::{assignment::Assignment, context::RunnerServices, placement::DesiredPlacement},
     files::{
@@ -24,18 +25,15 @@ use crate::{
         status::SaveStatus,
     },
     model::{AgentState, Checkpoint, PlacementId, error_chain, text::byte_size},
-    save_format::{Entry, Export, Tree},
+    save_format::{Entry, Export, Template, Tree},
 };
 
-const TAR_HEADER_BYTES: usize = 512;
+const TAR_RECORD_BYTES: u64 = 512;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 
 /// One part is verified while the next is received, and the manager reads the third.
 const PARTS_IN_FLIGHT: usize = 3;
-
-/// Chooses the entries of a save by their paths.
-pub(crate) type Selection<'a> = &'a (dyn Fn(&Path) -> bool + Sync);
 
 /// Writes a save's archive to a new file. Returns whether there was anything to write.
 ///
@@ -62,8 +60,11 @@ pub(crate) async fn to_file(
         .open(path)
         .await?;
     let is_wanted = |path: &Path| own_size.is_none() || path == own;
-    // The archive of one file with a short name is a header, the content and padding.
-    let mut skipped = own_size.map_or(0, |_| TAR_HEADER_BYTES);
+    // The archive of one file is its headers, the padded content, and two empty records.
+    let mut skipped = own_size.map_or(0, |size| {
+        let archived: usize = Export::of_some(&tree, &is_wanted).map(|part| part.size()).sum();
+        archived - (size.next_multiple_of(TAR_RECORD_BYTES) + 2 * TAR_RECORD_BYTES) as usize
+    });
     for part in Export::of_some(&tree, &is_wanted) {
         file.write_all(&remote.fill(part).await?[skipped..]).await?;
         skipped = 0;
@@ -75,7 +76,7 @@ pub(crate) async fn to_file(
     Ok(true)
 }
 
-/// The parts of an archive, as a blocking reader.
+/// The downloaded blocks, as a blocking reader.
 pub(crate) struct Parts {
     receiver: mpsc::Receiver<Vec<u8>>,
     current: Cursor<Vec<u8>>,
@@ -97,7 +98,6 @@ impl Parts {
 impl Read for Parts {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.current.position() == self.current.get_ref().len() as u64 {
-            // Nothing is read after an archive's trailer. An end between two entries would look like a complete archive.
             let next = self
                 .receiver
                 .blocking_recv()
@@ -108,64 +108,85 @@ impl Read for Parts {
     }
 }
 
-/// Downloads the saves of one placement, and reports the progress.
+/// Downloads one save of a placement, and reports the progress.
 pub(crate) struct Downloader<'a> {
     pub assignment: &'a Assignment,
     pub status: &'a SaveStatus,
+    pub order: &'a DesiredPlacement,
+    pub save: Checkpoint,
 }
 
-impl Downloader<'_> {
-    /// Sends the parts of a save's archive, and returns its tree. It retries for as long as it takes, and resumes where it stopped.
-    ///
-    /// Returns `None` if the receiver has gone, or the save has.
-    pub(crate) async fn download(
-        &self,
-        order: &DesiredPlacement,
-        save: Checkpoint,
-        wanted: Selection<'_>,
-        parts: mpsc::Sender<Vec<u8>>,
-    ) -> Option<Tree> {
-        let (mut pauses, mut sent) = (PAUSES, 0);
+impl<'a> Downloader<'a> {
+    /// Opens a save, of which about `bytes` will be downloaded. It retries for as long as it takes. Returns `None` if the save has
+    /// been replaced.
+    pub(crate) async fn open(&self, bytes: u64) -> Option<(RemoteSave<'a>, Tree)> {
+        let mut pauses = PAUSES;
         loop {
-            match self
-                .download_from(order, save, wanted, &parts, &mut sent)
-                .await
-                .map_err(io::Error::downcast)
-            {
-                Ok(tree) => return Some(tree),
+            let services = &self.assignment.context.facilities;
+            let opened = RemoteSave::open_for(services, self.assignment.id, self.save, bytes).await;
+            match opened.map_err(io::Error::downcast) {
+                Ok(opened) => return Some(opened),
                 Err(Ok(Replaced(latest))) => {
                     self.status.set_latest(latest);
                     return None;
                 }
-                Err(_) if parts.is_closed() => return None,
-                Err(Err(error)) => self.assignment.report_step(
-                    order,
-                    AgentState::Starting,
-                    format!("waiting for its checkpoint: {}", error_chain(&error)),
-                ),
+                Err(Err(error)) => self.report_wait(&error),
             }
             sleep(pauses.next_max_delay()).await;
         }
     }
 
+    fn report_wait(&self, error: &io::Error) {
+        let reason = format!("waiting for its checkpoint: {}", error_chain(error));
+        self.assignment
+            .report_step(self.order, AgentState::Starting, reason);
+    }
+
+    /// Sends the blocks that a plan lacks, and resumes after an error. It ends early if the receiver has gone, or the save has.
+    pub(crate) async fn download(
+        &self,
+        mut remote: RemoteSave<'a>,
+        plan: &Plan,
+        parts: mpsc::Sender<Vec<u8>>,
+    ) {
+        let total = plan.missing_bytes();
+        let mut pauses = PAUSES;
+        let mut sent = 0;
+        while let Err(error) = self
+            .download_from(&remote, plan, &parts, (&mut sent, total))
+            .await
+        {
+            // Its permits may be needed to open it again.
+            drop(remote);
+            if parts.is_closed() {
+                return;
+            }
+            self.report_wait(&error);
+            sleep(pauses.next_max_delay()).await;
+            let Some((reopened, _)) = self.open(total - sent).await else {
+                return;
+            };
+            remote = reopened;
+        }
+    }
+
     async fn download_from(
         &self,
-        order: &DesiredPlacement,
-        save: Checkpoint,
-        wanted: Selection<'_>,
+        remote: &RemoteSave<'_>,
+        plan: &Plan,
         parts: &mpsc::Sender<Vec<u8>>,
-        sent: &mut u64,
-    ) -> io::Result<Tree> {
-        let (remote, tree) =
-            RemoteSave::open(&self.assignment.context.facilities, self.assignment.id, save).await?;
-        let (mut templates, mut skipped) = (Export::of_some(&tree, wanted), 0);
+        (sent, total): (&mut u64, u64),
+    ) -> io::Result<()> {
+        let mut templates: Box<dyn Iterator<Item = _> + Send> = Box::new(Template::of_blocks(plan.missing()));
+        let mut skipped = 0;
         while skipped < *sent
             && let Some(part) = templates.next()
         {
             skipped += part.size() as u64;
             tokio::task::yield_now().await;
         }
-        let (mut filling, mut reported) = (FuturesOrdered::new(), Instant::now());
+        let mut filling = FuturesOrdered::new();
+        let mut reported = Instant::now();
         loop {
             while filling.len() < PARTS_IN_FLIGHT
                 && let Some(part) = templates.next()
@@ -173,7 +194,7 @@ impl Downloader<'_> {
                 filling.push_back(remote.fill(part));
             }
             let Some(part) = filling.next().await.transpose()? else {
-                break;
+                return Ok(());
             };
             *sent += part.len() as u64;
             parts.send(part).await.map_err(io::Error::other)?;
@@ -181,12 +202,12 @@ impl Downloader<'_> {
                 let progress = format!(
                     "restoring its state directory: {} of {}",
                     byte_size(*sent),
-                    byte_size(save.blob.bytes)
+                    byte_size(total)
                 );
-                self.assignment.report_step(order, AgentState::Starting, progress);
+                self.assignment
+                    .report_step(self.order, AgentState::Starting, progress);
                 reported = Instant::now();
             }
         }
-        Ok(tree)
     }
 }

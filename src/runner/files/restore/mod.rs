@@ -1,26 +1,35 @@
 //! Fills a replica's state directory, kept files and new volumes from its latest checkpoint.
+//!
+//! [`plan`] compares what the disk has with an incremental save, [`download`] fetches the other blocks, and [`write`] puts them in
+//! place. So a restore costs what has changed since the replica was last in this container, or since its files were copied ahead of
+//! a move.
 
 pub(crate) mod download;
+pub(crate) mod leftovers;
 pub(crate) mod pack;
+pub(crate) mod plan;
+pub(crate) mod write;
 
 use std::{
     fs::{self, File},
     io::{self, Read},
     path::Path,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
 };
 
-use self::download::{Downloader, Parts, Selection};
+use self::{
+    download::{Downloader, Parts},
+    plan::Plan,
+    write::Writer,
+};
 use crate::{
     agents::{assignment::Assignment, lifecycle::ProcessEnd, placement::DesiredPlacement},
     archive::{self, ArchiveError, Kind},
     blocking,
     files::{
-        disk::DIR,
-        kept::{
-            FILES, SAVED_FILES, local_checkpoint,
-            volumes::{Volume, is_in_volume},
-        },
+        disk::{DIR, ownership::give},
+        kept::{FILES, SAVED_FILES, local_checkpoint, volumes::Volume},
+        remote::save::RemoteSave,
         status::SaveStatus,
         store::{CHECKPOINT_FILE, StateStore},
     },
@@ -44,6 +53,8 @@ fn unpack_state(entry: &Path, from: impl Read, owner: Option<Account>) -> Result
 pub(crate) struct Restorer {
     pub assignment: Arc<Assignment>,
     pub status: Arc<SaveStatus>,
+    /// The save that the directory has in full, and its owner, if no process has had it since.
+    pub written: Mutex<Option<(Arc<Tree>, Option<Account>)>>,
 }
 
 impl Restorer {
@@ -56,7 +67,7 @@ impl Restorer {
         entry: &Path,
         from: Option<Checkpoint>,
         owner: Option<Account>,
-    ) -> Result<Option<Tree>, ProcessEnd> {
+    ) -> Result<Option<Arc<Tree>>, ProcessEnd> {
         let store = self.assignment.context.facilities.state.clone();
         let entry = entry.to_owned();
         let file = self.assignment.home().join(CHECKPOINT_FILE);
@@ -70,11 +81,9 @@ impl Restorer {
                 };
                 blocking(mark).await.map_err(volumes_failed)?;
             }
-            let unpack = move |parts| replace(&store, &entry, parts, owner);
-            return self
-                .stream(order, save, &|path| !is_in_volume(path), Box::new(unpack))
-                .await;
+            return self.update(order, &entry, save, owner).await.map(Some);
         }
+        self.take_written();
         let has_state_dir = order.spec.has_state_dir();
         let unpacked = blocking(move || match from {
             None => replace(&store, &entry, io::empty(), owner),
@@ -118,46 +127,124 @@ impl Restorer {
             restored.push(is_new);
             match from.filter(|save| save.incremental) {
                 _ if !is_new => {}
-                None => blocking(move || volume.restore(io::empty()))
+                None => blocking(move || volume.restore(|_| Ok(())))
                     .await
                     .map_err(volumes_failed)?,
                 Some(save) => {
-                    let (name, restore) = (volume.name.clone(), move |parts| volume.restore(parts));
-                    self.stream(order, save, &|path| path.starts_with(&name), Box::new(restore))
-                        .await?;
+                    let (remote, tree) = self.open(order, save, save.blob.bytes).await?;
+                    let plan = Plan::new(tree, Some(volume.name.clone()));
+                    let write =
+                        move |plan: &Plan, parts| volume.restore(|root| Writer::run(plan, root, None, parts));
+                    self.carry_out(order, save, remote, plan, Box::new(write)).await?;
                 }
             }
         }
         Ok(restored)
     }
 
-    /// Passes the archive of some entries of a save to `unpack`, on a thread. Returns the tree of the whole save.
-    async fn stream(
+    fn take_written(&self) -> Option<(Arc<Tree>, Option<Account>)> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Restores a save ahead of a start, which then downloads only the later changes.
+    pub(crate) async fn preload(
         &self,
         order: &DesiredPlacement,
+        entry: &Path,
         save: Checkpoint,
-        wanted: Selection<'_>,
-        unpack: Box<dyn FnOnce(Parts) -> io::Result<()> + Send>,
-    ) -> Result<Option<Tree>, ProcessEnd> {
-        let (sender, parts) = Parts::channel();
-        let downloader = Downloader {
+        owner: Option<Account>,
+    ) -> Result<(), ProcessEnd> {
+        let tree = self.update(order, entry, save, owner).await?;
+        *self.written.lock().unwrap_or_else(PoisonError::into_inner) = Some((tree, owner));
+        Ok(())
+    }
+
+    /// Turns whatever `entry` has into a save without its volumes, and returns the save's tree.
+    async fn update(
+        &self,
+        order: &DesiredPlacement,
+        entry: &Path,
+        save: Checkpoint,
+        owner: Option<Account>,
+    ) -> Result<Arc<Tree>, ProcessEnd> {
+        let is_preloaded = self.written.lock().is_ok_and(|written| written.is_some());
+        let expected = if is_preloaded { 0 } else { save.blob.bytes };
+        let (remote, tree) = self.open(order, save, expected).await?;
+        // It is taken before anything changes, so that the next attempt hashes what an interrupted one has left.
+        let known = self.take_written().filter(|(_, user)| *user == owner);
+        let store = self.assignment.context.facilities.state.clone();
+        let entry = entry.to_owned();
+        let root = entry.join(DIR);
+        let mut plan = Plan::new(tree.clone(), None);
+        let planned = blocking(move || {
+            store.reopen(&entry)?;
+            plan.reuse(&entry.join(DIR), known.as_ref().map(|(tree, _)| &**tree))?;
+            store.trim(plan.missing_bytes());
+            Ok(plan)
+        });
+        let plan = planned.await.map_err(|error| not_restored(Some(save), &error))?;
+        let write = move |plan: &Plan, parts| {
+            Writer::run(plan, &root, owner, parts)?;
+            give(&root, owner.or(Some(Account::of_runner())))
+        };
+        self.carry_out(order, save, remote, plan, Box::new(write)).await?;
+        Ok(tree)
+    }
+
+    fn downloader<'a>(&'a self, order: &'a DesiredPlacement, save: Checkpoint) -> Downloader<'a> {
+        Downloader {
             assignment: &self.assignment,
             status: &self.status,
+            order,
+            save,
+        }
+    }
+
+    /// Opens a save of which about `bytes` will be downloaded, and reads its tree.
+    pub(crate) async fn open<'a>(
+        &'a self,
+        order: &'a DesiredPlacement,
+        save: Checkpoint,
+        bytes: u64,
+    ) -> Result<(RemoteSave<'a>, Arc<Tree>), ProcessEnd> {
+        let downloader = self.downloader(order, save);
+        let opened = tokio::select! {
+            opened = downloader.open(bytes) => opened,
+            () = self.assignment.dismissed(order) => return Err(ProcessEnd::Ordered),
         };
+        let replaced = || not_restored(Some(save), &io::Error::other("the save was replaced"));
+        let (remote, tree) = opened.ok_or_else(replaced)?;
+        Ok((remote, Arc::new(tree)))
+    }
+
+    /// Downloads the blocks that a plan lacks, and passes them to `write` on a thread.
+    async fn carry_out<'a>(
+        &'a self,
+        order: &'a DesiredPlacement,
+        save: Checkpoint,
+        remote: RemoteSave<'a>,
+        plan: Plan,
+        write: Write,
+    ) -> Result<(), ProcessEnd> {
+        let (sender, parts) = Parts::channel();
+        let plan = Arc::new(plan);
+        let downloader = self.downloader(order, save);
         let downloading = async {
             tokio::select! {
-                tree = downloader.download(order, save, wanted, sender) => Ok(tree),
+                () = downloader.download(remote, &plan, sender) => Ok(()),
                 () = self.assignment.dismissed(order) => Err(ProcessEnd::Ordered),
             }
         };
+        let shared = plan.clone();
         // The thread is awaited even if the download is cancelled, so that it cannot write into the next directory.
-        let (unpacked, tree) = tokio::join!(blocking(move || unpack(parts)), downloading);
-        let tree = tree?;
-        unpacked
-            .map(|()| tree)
-            .map_err(|error| not_restored(Some(save), &error))
+        let (written, downloaded) = tokio::join!(blocking(move || write(&shared, parts)), downloading);
+        downloaded?;
+        written.map_err(|error| not_restored(Some(save), &error))
     }
 }
+
+/// Writes a plan's files from its downloaded blocks.
+type Write = Box<dyn FnOnce(&Plan, Parts) -> io::Result<()> + Send>;
 
 fn volumes_failed(error: io::Error) -> ProcessEnd {
     ProcessEnd::not_started(format!("cannot prepare its volumes: {error}"))

@@ -114,7 +114,7 @@ impl Saver {
     }
 
     /// See [`Tracker::note`].
-    pub(crate) fn note(&self) -> Option<&'static str> {
+    pub(crate) fn note(&self) -> Option<String> {
         self.tracked.as_ref()?.1.note()
     }
 

@@ -54,6 +54,33 @@ pub(crate) struct Marker {
     /// Absent if a runner before version 0.3 wrote the marker.
     #[serde(default)]
     pub origin: Option<Origin>,
+    /// The save that was taken after the process had exited.
+    #[serde(default)]
+    pub last_save: Option<LastSave>,
+    /// The parts of the spec that decide where the files are. See [`layout_of`].
+    #[serde(default)]
+    pub layout: String,
+}
+
+/// The save that a cached directory equals.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastSave {
+    pub id: String,
+    pub bytes: u64,
+}
+
+/// Equal for two orders if the directory that one has left can be used by the other as it is.
+fn layout_of(order: &DesiredPlacement) -> String {
+    let spec = &order.spec;
+    // Files are laid over an image only in a restore, and another generation may resolve conflicts in another way.
+    let image = spec.keeps_image_changes().then_some(order.generation);
+    let kept = (
+        spec.keeps_files(),
+        spec.keeps_code(),
+        spec.keeps_home(),
+        spec.has_state_dir(),
+    );
+    serde_json::json!([kept, image]).to_string()
 }
 
 /// Whose directory it is.
@@ -77,8 +104,20 @@ impl Marker {
                 replica: assignment.replica,
                 agent: order.spec.name.clone(),
             }),
+            layout: layout_of(order),
             ..Self::default()
         }
+    }
+
+    /// Whether the directory has exactly this save, in the form that an order needs.
+    ///
+    /// A version alone could repeat in a recovered cluster. And a reboot may have lost writes that were never flushed.
+    pub(crate) fn is_cache_of(&self, save: Checkpoint, order: &DesiredPlacement) -> bool {
+        let is_same_save = self.last_save.as_ref().is_some_and(|last| {
+            last.id == save.blob.id.to_string() && self.base == Some(save.version)
+                || planted!(StaleCacheTrusted)
+        });
+        is_same_save && !self.dirty && !self.predates_boot() && self.layout == layout_of(order)
     }
 
     /// The marker, if there is one. One that cannot be read stands for a directory with unsaved changes of unknown origin.
@@ -152,6 +191,10 @@ impl Marker {
                 inherited: false,
                 synced,
                 unconfirmed: Vec::new(),
+                last_save: is_last.then(|| LastSave {
+                    id: saved.blob.id.to_string(),
+                    bytes: saved.blob.bytes,
+                }),
                 ..old
             };
             match is_routine {

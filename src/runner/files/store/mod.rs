@@ -1,20 +1,22 @@
 //! Where a container keeps state directories. They belong to replicas, so they keep their paths and outlast placements.
 //!
 //! ```text
-//! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json, and `owner` while a placement uses it
+//! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json; and `owner`, tmp/ and venv/ while a placement uses it
 //! DATA/agents/set-aside/NAME-ORDINAL.N/   the same for an unsaved directory that its replica no longer uses
+//! DATA/agents/evicted/                    cached directories that are being deleted
 //! DATA/agents/originals/                  the image's files, in a container that one replica has to itself
 //! DATA/agents/PLACEMENT/replica           the name of the placement's entry in `replicas`
 //! ```
 //!
-//! A directory with unsaved changes is deleted only after its agent has been. All functions block.
+//! A directory with unsaved changes is deleted only after its agent has been. A saved one stays in the [`cache`]. All functions block.
 
+pub(crate) mod cache;
 pub(crate) mod marker;
 
 use std::{
     fs::{self, DirBuilder, Permissions},
     io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
 };
@@ -23,14 +25,21 @@ use self::marker::Marker;
 use crate::{
     agents::{dirs::passable, removal},
     files::{
-        disk::{DIR, entries, flush::sync_dir, ignore_absent},
-        kept::{FILES, written::has_own_files},
+        disk::{DIR, dir::Dir, entries, flush::sync_dir, ignore_absent},
+        kept::{COMPLETE, FILES, SAVED_FILES, written::has_own_files},
     },
     model::{DirectoryStatus, ReplicaId},
 };
 
 /// The file that `QUORATE_CHECKPOINT` names, in a placement's home.
 pub(crate) const CHECKPOINT_FILE: &str = "checkpoint";
+
+/// The directories that a replica's processes get beside their files. They are in no save, and end with the placement.
+pub(crate) const TMP: &str = "tmp";
+pub(crate) const VENV: &str = "venv";
+
+/// The directory with the entries of all replicas, beside the placements' homes.
+pub(crate) const REPLICAS: &str = "replicas";
 
 const OWNER: &str = "owner";
 const CLAIM: &str = "replica";
@@ -51,7 +60,7 @@ impl StateStore {
     /// The store in the directory that also has the placements' homes.
     pub(crate) fn new(agents: &Path) -> Self {
         Self {
-            replicas: agents.join("replicas"),
+            replicas: agents.join(REPLICAS),
             aside: agents.join("set-aside"),
             lock: Mutex::default(),
         }
@@ -61,7 +70,7 @@ impl StateStore {
         self.lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn entry(&self, replica: ReplicaId) -> PathBuf {
+    pub(crate) fn entry(&self, replica: ReplicaId) -> PathBuf {
         self.replicas
             .join(format!("{}-{}", replica.agent, replica.ordinal))
     }
@@ -106,6 +115,18 @@ impl StateStore {
         entries(&self.aside).next().map(|_| self.aside.as_path())
     }
 
+    /// The user that the files of a replica belong to, if it has any here.
+    pub(crate) fn user_of(&self, replica: ReplicaId) -> Option<u32> {
+        Some(self.entry(replica).join(DIR).symlink_metadata().ok()?.uid())
+    }
+
+    /// Whether a replica's entry may be overwritten for the placement with this home: no other one uses it, and it is saved.
+    pub(crate) fn is_spare(&self, home: &Path, replica: ReplicaId) -> bool {
+        let entry = self.entry(replica);
+        let is_taken = fs::read_to_string(entry.join(OWNER)).is_ok_and(|owner| owner != file_name(home));
+        !is_taken && Marker::read(&entry).is_none_or(|marker| !marker.dirty)
+    }
+
     /// Makes a placement without a process the owner of its replica's entry, and returns the entry. Only the runner can enter it.
     pub(crate) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
         let (_lock, entry) = (self.lock(), self.entry(replica));
@@ -135,12 +156,33 @@ impl StateStore {
 
     /// Empties a claimed entry. A directory with unsaved changes is set aside.
     pub(crate) fn clear(&self, entry: &Path) -> io::Result<()> {
-        self.set_aside(entry)?;
-        ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
-        // After a power cut, the marker must not describe a directory that is partly deleted.
-        sync_dir(entry)?;
+        self.unmark(entry)?;
         ignore_absent(removal::remove(&entry.join(FILES)))?;
         ignore_absent(removal::remove(&entry.join(DIR)))
+    }
+
+    /// As [`Self::clear`], but saved files stay for a restore to reuse. They are all in the state directory, as in a save.
+    pub(crate) fn reopen(&self, entry: &Path) -> io::Result<()> {
+        self.unmark(entry)?;
+        ignore_absent(fs::remove_file(entry.join(COMPLETE)))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(entry.join(DIR))?;
+        let state = Dir::open_to_change(&entry.join(DIR))?;
+        state.0.set_permissions(Permissions::from_mode(0o700))?;
+        // The program may have taken that name.
+        if fs::rename(entry.join(FILES), state.at(SAVED_FILES)).is_err() {
+            ignore_absent(removal::remove(&entry.join(FILES)))?;
+        }
+        Ok(())
+    }
+
+    fn unmark(&self, entry: &Path) -> io::Result<()> {
+        self.set_aside(entry)?;
+        ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
+        // After a power cut, the marker must not describe a directory that is partly changed.
+        sync_dir(entry)
     }
 
     /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes.
@@ -166,7 +208,7 @@ impl StateStore {
         Ok(())
     }
 
-    /// Ends a placement's claim before its home is deleted. A saved directory is moved there, and an unsaved one stays.
+    /// Ends a placement's claim before its home is deleted. An incomplete directory is moved there, and any other stays.
     ///
     /// # Errors
     /// The home may still contain unsaved files.
@@ -179,9 +221,15 @@ impl StateStore {
         if fs::read_to_string(entry.join(OWNER)).ok() != Some(file_name(home)) {
             return Ok(());
         }
-        if Marker::read(&entry).is_some_and(|marker| marker.dirty) {
-            // Its user id may now be given to another agent.
+        if Marker::read(&entry).is_some_and(|marker| marker.dirty || marker.last_save.is_some()) {
+            // Its user may be one that other agents have too.
             close(&entry)?;
+            for name in [TMP, VENV] {
+                ignore_absent(fs::rename(
+                    entry.join(name),
+                    home.join(format!("released-{name}")),
+                ))?;
+            }
             fs::remove_file(entry.join(OWNER))
         } else {
             fs::rename(&entry, home.join("released"))?;
@@ -194,7 +242,7 @@ impl StateStore {
     /// The unsaved directories that no placement uses, including those that are set aside.
     pub(crate) fn unused(&self) -> Vec<(PathBuf, Marker)> {
         let all = entries(&self.replicas).chain(entries(&self.aside));
-        all.filter_map(|entry| Some((entry.clone(), unused_marker(&entry)?)))
+        all.filter_map(|entry| Some((entry.clone(), unused_marker(&entry).filter(|one| one.dirty)?)))
             .collect()
     }
 

@@ -105,7 +105,7 @@ impl Service {
                 &points,
             ))
         };
-        self.with_layout(|layout| layout.restore(find));
+        self.with_layout(|layout| layout.restore(find).map(drop));
 
         // The scope would look for real mounts.
         let unmounted = AgentSpec {

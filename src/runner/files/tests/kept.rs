@@ -104,14 +104,14 @@ impl Project {
             entry: self.replica.home.path(),
             spec: &self.spec,
             generation: self.generation as _,
-            bundle: Some((
+            bundle: Some(crate::bundles::code::Code::whole(
                 BundleId(digest::of(files.as_bytes()).unwrap().id),
-                bundle.path().into(),
+                bundle.path(),
             )),
             owner: None,
             is_in_place: self.is_in_place,
         };
-        layout.prepare()
+        layout.prepare().map(drop)
     }
 
     fn saved(&mut self, dir: &str) -> String {
@@ -348,7 +348,15 @@ fn a_new_volume_gets_its_save_with_owners_and_an_interrupted_restore_is_repeated
         volume.name.join("d"),
         volume.name.join("d/e"),
     ] {
-        segments.add_change(&path, None, Some(&Entry::Directory { mode: 0o2750, owner }));
+        segments.add_change(
+            &path,
+            None,
+            Some(&Entry::Directory {
+                mode: 0o2750,
+                owner,
+                details: Default::default(),
+            }),
+        );
     }
     replica.chain.0.push(
         segments.finish()[0]
@@ -357,14 +365,13 @@ fn a_new_volume_gets_its_save_with_owners_and_an_interrupted_restore_is_repeated
             .fill(|_, _| Ok(()))
             .unwrap(),
     );
-    let archive = Export::new(&replica.load().1)
-        .next()
-        .unwrap()
-        .fill(|_, _| Ok(()))
-        .unwrap();
-    volume.restore(&archive[..700]).unwrap_err();
+    let plan = Plan::new(replica.load().1.into(), Some(volume.name.clone()));
+    let unpack = |root: &Path| Writer::run(&plan, root, None, io::empty());
+    volume
+        .restore(|root| unpack(root).and(Err(io::ErrorKind::StorageFull.into())))
+        .unwrap_err();
     assert!(volume.is_new().unwrap());
-    volume.restore(&archive[..]).unwrap();
+    volume.restore(unpack).unwrap();
     assert!(!volume.is_new().unwrap());
     assert_eq!(read(&root), "d/mounted/a=1");
     for found in ["", "d", "d/e"].map(|path| root.join(path).metadata().unwrap()) {
@@ -389,5 +396,50 @@ proptest! {
             prop_assert_eq!(stayed, restored);
             projects.iter().for_each(|project| project.write(writes));
         }
+    }
+}
+
+#[test]
+fn a_virtual_environment_is_saved_although_it_gets_a_cache_tag_first() {
+    const TAG: &str = "Signature: 8a477f597d28d172789f06886806bc55";
+    for mut project in Project::both(json!({}), &[]) {
+        project.deploy("app=1");
+        project.write(".venv/lib/package=1 target/object=1");
+        for dir in [".venv", "target"] {
+            fs::write(project.path("code").join(dir).join("CACHEDIR.TAG"), TAG).unwrap();
+        }
+        assert_eq!(project.saved("code"), "");
+        project.write(".venv/pyvenv.cfg=1");
+        let saved = project.saved("code");
+        assert!(
+            saved.contains(".venv/lib/package=1") && !saved.contains("target"),
+            "{saved}"
+        );
+        let note = project.replica.tracker.note().unwrap();
+        assert_eq!(note, "directories with a CACHEDIR.TAG are not saved (target)");
+    }
+}
+
+#[test]
+fn a_bundled_file_keeps_its_time_until_a_deploy_changes_it() {
+    for mut project in Project::both(json!({}), &[]) {
+        let times = |project: &Project| {
+            ["same", "changed"].map(|name| {
+                project
+                    .path("code")
+                    .join(name)
+                    .metadata()
+                    .unwrap()
+                    .modified()
+                    .unwrap()
+            })
+        };
+        project.deploy("same=1 changed=1");
+        let first = times(&project);
+        project.deploy("same=1 changed=2");
+        let second = times(&project);
+        assert!(second[0] == first[0] && second[1] > first[1]);
+        project.deploy("same=1 changed=2");
+        assert_eq!(times(&project), second);
     }
 }

@@ -3,6 +3,7 @@
 mod cuts;
 mod image;
 mod kept;
+mod metadata_of_saves;
 mod property;
 
 use std::{
@@ -28,13 +29,15 @@ use crate::{
     files::{
         changes::watch::Watcher,
         cut::{Cut, Tracker},
+        disk::metadata,
+        restore::{plan::Plan, write::Writer},
     },
     model::{
         digest,
         save::{Segment, SegmentRead},
     },
     process::shims::{Membership, Shims},
-    save_format::{Catalog, Export, Fold, Source, Tree},
+    save_format::{Catalog, Export, Fold, Source, Template, Tree},
 };
 
 #[derive(Default)]
@@ -100,6 +103,16 @@ impl Replica {
     /// Returns the size of the delta.
     fn save(&mut self) -> usize {
         assert_ne!(self.cut().unwrap(), Cut::Deferred);
+        self.send()
+    }
+
+    /// Takes the save that follows an exit.
+    fn save_last(&mut self) {
+        self.tracker.cut(None, true).unwrap();
+        self.send();
+    }
+
+    fn send(&mut self) -> usize {
         let delta = self.tracker.scanner.draft.take_delta().unwrap();
         self.chain
             .0
@@ -139,9 +152,33 @@ impl Replica {
         new
     }
 
-    /// Restores the latest save into a new directory.
+    /// Restores the latest save over whatever an earlier restore has left.
     fn restore(&mut self) -> PathBuf {
-        let ((catalog, tree), to) = (self.load(), self.home.path().join("restored"));
+        self.restore_over(None);
+        self.home.path().join("restored")
+    }
+
+    /// Returns the number of bytes that it has downloaded.
+    fn restore_over(&mut self, known: Option<&Tree>) -> usize {
+        let (catalog, tree) = self.load();
+        let to = self.home.path().join("restored");
+        fs::create_dir_all(&to).unwrap();
+        let mut plan = Plan::new(tree.into(), None);
+        plan.reuse(&to, known).unwrap();
+        let parts = Template::of_blocks(plan.missing());
+        let parts = parts.map(|part| {
+            self.runtime
+                .block_on(catalog.fill(&mut self.chain, part))
+                .unwrap()
+        });
+        let blocks = Vec::from_iter(parts).concat();
+        Writer::run(&plan, &to, None, &blocks[..]).unwrap();
+        blocks.len()
+    }
+
+    /// Unpacks the tar archive of the latest save into a new directory.
+    fn export(&mut self) -> PathBuf {
+        let ((catalog, tree), to) = (self.load(), self.home.path().join("exported"));
         let parts = Export::new(&tree).map(|part| {
             self.runtime
                 .block_on(catalog.fill(&mut self.chain, part))
@@ -202,29 +239,46 @@ impl Drop for Program {
     }
 }
 
-/// The type, permissions, content and time of everything in a directory.
+/// The type, permissions, content, attributes and first name of everything in a directory, and the times of all but directories.
 fn contents(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut all, mut dirs) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut all = BTreeMap::new();
+    let mut names = BTreeMap::new();
+    for (path, found) in walk(root) {
+        let at = root.join(&path);
+        let content = match found.is_file() {
+            true => fs::read(&at).unwrap(),
+            false => fs::read_link(&at).unwrap_or_default().into_os_string().into_vec(),
+        };
+        let time = Some(found.modified().unwrap()).filter(|_| !found.is_dir());
+        let file = Some(&at)
+            .filter(|_| !found.is_symlink())
+            .map(|at| fs::File::open(at).unwrap());
+        let attributes = file.map(|file| metadata::attributes(&file).unwrap());
+        let first = found
+            .is_file()
+            .then(|| names.entry(found.ino()).or_insert(path.clone()));
+        let hash = digest::of(&content[..]).unwrap();
+        let described = format!("{:o} {time:?} {hash:?} {attributes:?} {first:?}", found.mode());
+        all.insert(path, described);
+    }
+    all
+}
+
+fn directory_times(root: &Path) -> BTreeMap<PathBuf, std::time::SystemTime> {
+    let dirs = walk(root).into_iter().filter(|(_, found)| found.is_dir());
+    dirs.map(|(path, found)| (path, found.modified().unwrap()))
+        .collect()
+}
+
+/// Everything below a directory, by its relative path.
+fn walk(root: &Path) -> BTreeMap<PathBuf, fs::Metadata> {
+    let mut all = BTreeMap::new();
+    let mut dirs = vec![root.to_owned()];
     while let Some(dir) = dirs.pop() {
         for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
             let found = fs::symlink_metadata(&path).unwrap();
-            let (content, time) = match found.is_file() {
-                true => (fs::read(&path).unwrap(), found.mtime()),
-                false => (
-                    fs::read_link(&path)
-                        .unwrap_or_default()
-                        .into_os_string()
-                        .into_vec(),
-                    0,
-                ),
-            };
-            let described = format!(
-                "{:o} {time} {:?}",
-                found.mode(),
-                digest::of(&content[..]).unwrap()
-            );
-            all.insert(path.strip_prefix(root).unwrap().to_owned(), described);
-            dirs.extend(found.is_dir().then_some(path));
+            dirs.extend(found.is_dir().then_some(path.clone()));
+            all.insert(path.strip_prefix(root).unwrap().to_owned(), found);
         }
     }
     all

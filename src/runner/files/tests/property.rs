@@ -28,6 +28,9 @@ enum Operation {
     Symlink,
     Remove,
     ChangeMode,
+    SetAttribute,
+    RemoveAttribute,
+    SetTime,
     Map,
     WriteMapped,
     Save,
@@ -52,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
     let kind = prop_oneof![
         6 => select(&[Create, Write, Rename, MakeDirectory, Save][..]),
         5 => select(&[Append, Resize, HardLink, Symlink, Remove, ChangeMode, Map, WriteMapped][..]),
+        2 => select(&[SetAttribute, RemoveAttribute, SetTime][..]),
         1 => select(&[FailedSave, Fold, RunnerCrash, MachineDeath][..]),
     ];
     let (offset, size) = (
@@ -103,8 +107,23 @@ fn apply(replica: &mut Replica, program: &mut Option<Program>, step: Step) -> io
         Operation::HardLink => fs::hard_link(old, &new)?,
         Operation::Symlink => symlink("./missing//".repeat(1 + 5 * usize::from(step.byte)) + "x", new)?,
         Operation::Remove => fs::remove_file(old).or_else(|_| fs::remove_dir_all(old))?,
-        Operation::ChangeMode => {
-            fs::set_permissions(old, Permissions::from_mode(0o700 + u32::from(step.byte)))?
+        Operation::ChangeMode => fs::set_permissions(
+            old,
+            Permissions::from_mode([0o700, 0o1701, 0o2750, 0o4755][usize::from(step.byte)]),
+        )?,
+        Operation::SetAttribute => {
+            let name = format!("user.{}", step.name % 2);
+            rustix::fs::lsetxattr(
+                old,
+                name,
+                &data[..step.size.min(512)],
+                rustix::fs::XattrFlags::empty(),
+            )?
+        }
+        Operation::RemoveAttribute => rustix::fs::lremovexattr(old, format!("user.{}", step.name % 2))?,
+        Operation::SetTime => {
+            let time = std::time::Duration::new(1 + step.offset, step.size as u32);
+            File::open(old)?.set_modified(std::time::UNIX_EPOCH + time)?
         }
         Operation::Map if open()?.metadata()?.len() > 0 => {
             let path = old.as_os_str().as_bytes();
@@ -156,5 +175,8 @@ proptest! {
             }
         }
         replica.save_and_compare();
+        drop(program);
+        replica.save_last();
+        prop_assert_eq!(directory_times(&replica.restore()), directory_times(&replica.path("")));
     }
 }

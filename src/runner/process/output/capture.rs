@@ -25,16 +25,16 @@ use crate::{
 };
 
 /// Bytes of one file. With the rotated one a placement has twice that.
-const FILE_BYTES: u64 = 4 << 20;
+const FILE_BYTES: u64 = 16 << 20;
 
 /// The same once the program has exited. The rest is then copied faster than readers follow, and must not be rotated away:
 /// a full pipe of 1 MiB takes up to 25 MiB in the log.
-const DRAINED_FILE_BYTES: u64 = 30 << 20;
+const DRAINED_FILE_BYTES: u64 = FILE_BYTES + (26 << 20);
 
-/// How fast a log grows at most.
+/// How fast a log grows at most. A burst fits into one file, so none of it is rotated away before readers have followed.
 const PACE: RateLimit = RateLimit {
     per_second: 1 << 20,
-    saved: 2 << 20,
+    saved: FILE_BYTES,
 };
 
 /// Milliseconds for which the beginning of a line waits for its end.

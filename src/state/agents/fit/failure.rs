@@ -89,6 +89,8 @@ pub enum FilterFailure<'a> {
     RunnerBefore04,
     /// The container's runner would ignore `files.image`.
     CannotKeepImage,
+    /// The container's runner would ignore `bundles.parts`.
+    CannotJoinParts,
     /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
     AwaitsReboot,
     /// An admin has withdrawn the agent's `user` from its namespace.

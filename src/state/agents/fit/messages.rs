@@ -51,6 +51,9 @@ impl fmt::Display for FilterFailure<'_> {
             Self::CannotKeepImage => {
                 f.write_str("has a runner older than 0.5, which cannot keep changes to its image")
             }
+            Self::CannotJoinParts => {
+                f.write_str("has a runner older than 0.5, which cannot use `bundles.parts`")
+            }
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
                 f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
@@ -108,7 +111,9 @@ impl FilterFailure<'_> {
             Self::CannotKeepImage => "upgrade the managers' `adoption.binary`",
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::AwaitsReboot => "wait: it moves within a few minutes if its container does not return",
-            Self::OldRunner | Self::RunnerBefore03 => "upgrade the runner in one of them",
+            Self::OldRunner | Self::RunnerBefore03 | Self::CannotJoinParts => {
+                "upgrade the runner in one of them"
+            }
             Self::RunnerBefore04 => {
                 "upgrade the runner in one of them; a new agent that needs no files can have `--keep-files=false`"
             }
@@ -158,6 +163,9 @@ impl FilterFailure<'_> {
             ),
             Self::CannotKeepImage => {
                 format!("{n} {has} a runner older than 0.5, which cannot keep changes to its image")
+            }
+            Self::CannotJoinParts => {
+                format!("{n} {has} a runner older than 0.5, which cannot use `bundles.parts`")
             }
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {

@@ -174,6 +174,9 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.keeps_image_changes() && !capabilities.is_0_5_or_later() {
             return Err(FilterFailure::CannotKeepImage);
         }
+        if self.spec.has_code_parts() && !capabilities.is_0_5_or_later() {
+            return Err(FilterFailure::CannotJoinParts);
+        }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)?;
         match &self.crowded {

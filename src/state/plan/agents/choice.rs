@@ -13,7 +13,9 @@ use super::{
 use crate::{
     MAX_SPREAD_BY_DEFAULT, State,
     fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
-    model::{Agent, AgentSpec, Container, ContainerId, Domain, MACHINE_KEY, Replica, ReplicaId, Strategy},
+    model::{
+        Agent, AgentSpec, Container, ContainerId, Domain, HostInfo, MACHINE_KEY, Replica, ReplicaId, Strategy,
+    },
 };
 
 /// The topology keys by which an agent's replicas are kept apart, the more important one first.
@@ -55,9 +57,11 @@ pub(in crate::plan) struct CandidateRank {
     /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
     crowd: [usize; 3],
     friends: Reverse<usize>,
+    /// A replica with saves would see its files at other paths, or have another user name.
+    changes_identity: bool,
     /// A namespace fills the containers that it has before it closes another one to other namespaces.
     claims_container: bool,
-    lacks_bundles: bool,
+    lacks_cache: bool,
     score: Score,
 }
 
@@ -69,8 +73,11 @@ pub(in crate::plan) struct Choice<'a> {
     has_namespace: bool,
     crashed_in: Option<ContainerId>,
     has_directory: Option<ContainerId>,
-    /// The container that the replica has just left, which has its bundles.
-    has_bundles: Option<ContainerId>,
+    /// The container that the replica has just left, which has its bundles and its files.
+    has_cache: Option<ContainerId>,
+    has_saves: bool,
+    /// What was found in the container that the replica is in, or was last in.
+    last_host: Option<&'a HostInfo>,
     crowd: Vec<TopologyCounts<'a>>,
     friends: Vec<TopologyCounts<'a>>,
 }
@@ -86,6 +93,9 @@ impl<'a> Choice<'a> {
         let crashed = replica
             .filter(|replica| replica.moves > 0)
             .and_then(|replica| replica.previous);
+        let previous = replica
+            .and_then(|replica| replica.previous)
+            .map(|(_, container)| container);
         Self {
             state,
             applicant: FeasibilityChecker::of(state, agent),
@@ -93,10 +103,9 @@ impl<'a> Choice<'a> {
             has_namespace: state.namespace_of(&spec.name).is_some(),
             crashed_in: crashed.map(|(_, container)| container),
             has_directory: None,
-            has_bundles: replica
-                .filter(|_| spec.bundles.is_some())
-                .and_then(|replica| replica.previous)
-                .map(|(_, container)| container),
+            has_cache: previous.filter(|_| spec.bundles.is_some() || spec.has_saves()),
+            has_saves: spec.has_saves(),
+            last_host: previous.and_then(|id| state.container(id)?.assessment.as_deref()),
             crowd: spread_keys(spec).into_iter().map(own).collect(),
             friends,
         }
@@ -114,16 +123,34 @@ impl<'a> Choice<'a> {
             crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
             claims_container: self.has_namespace && self.state.awaits_tenant(container),
-            lacks_bundles: self.has_bundles.is_some_and(|id| id != container.id),
+            changes_identity: self.has_saves && self.changes_identity(container),
+            lacks_cache: self.has_cache.is_some_and(|id| id != container.id),
             score: score(self.strategy, &Host::of(self.state, container)),
         })
+    }
+
+    fn changes_identity(&self, container: &Container) -> bool {
+        match (self.last_host, container.assessment.as_deref()) {
+            (Some(last), Some(host)) => {
+                last.other_path != host.other_path || last.separation.own_users != host.separation.own_users
+            }
+            (None, host) => host.is_some_and(|host| host.other_path.is_some()),
+            (_, None) => false,
+        }
     }
 
     /// Also applies what restricts one replica of the agent.
     pub(super) fn for_replica(self, replica: ReplicaId) -> Self {
         let applicant = self.applicant.for_replica(replica);
+        let current = self
+            .state
+            .active(replica)
+            .and_then(|one| self.state.container(one.container));
         Self {
             applicant,
+            last_host: current
+                .and_then(|one| one.assessment.as_deref())
+                .or(self.last_host),
             has_directory: self.state.open_directory_of(replica),
             ..self
         }

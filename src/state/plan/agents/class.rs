@@ -80,6 +80,8 @@ pub(in crate::plan) struct Class<'a> {
 /// Of two entries of one container, only that of its last rise counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
+    /// Kept files would not be at the path that they have in other containers.
+    has_other_path: bool,
     score: Score,
     at: HostIndex,
     rise: u32,
@@ -107,7 +109,9 @@ impl<'a> Class<'a> {
         fit::suited(needs, host.offer()).ok()?;
         fit::left(needs, host.offer()).ok()?;
         fit::runner(needs, host.offer()).ok()?;
+        let found = host.offer().container.assessment.as_ref();
         Some(Entry {
+            has_other_path: needs.keeps_files && found.is_some_and(|found| found.other_path.is_some()),
             score: score(strategy, host),
             at,
             rise: fleet.rise(self.followed, at),
@@ -139,6 +143,7 @@ impl<'a> Class<'a> {
                 score: seen,
                 at,
                 rise,
+                ..
             } = top.0;
             let host = fleet.host(at);
             if rise != fleet.rise(followed, at) || fit::left(needs, host.offer()).is_err() {
@@ -155,6 +160,7 @@ impl<'a> Class<'a> {
                     score: score(strategy, fleet.host(at)),
                     at,
                     rise: fleet.rise(followed, at),
+                    ..top.0
                 };
                 return Ok(at);
             }

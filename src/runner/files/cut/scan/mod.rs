@@ -1,18 +1,18 @@
 //! Reads the dirty paths of a state directory into its draft. Everything here blocks.
 //!
 //! The program may change the directory meanwhile. That never fails a scan: it raises events, and the next scan corrects the draft.
-//! Sockets, pipes and devices are left out, and each name of a hard link is a file of its own.
+//! Sockets, pipes and devices are left out.
 
-mod blocks;
+mod directory;
 mod regular;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    ffi::OsStr,
     fs::File,
     io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use rustix::{
@@ -22,19 +22,20 @@ use rustix::{
 
 use super::draft::Draft;
 use crate::{
-    archive::{DIRECTORY_MODES, MAX_PATH_BYTES},
+    archive::{MAX_ATTRIBUTE_BYTES, MAX_PATH_BYTES},
     files::{
         changes::{Check, watch::Subscription},
         disk::{
             flush::Flush,
+            metadata::{self, Attributes},
             nofollow::{self, Stamp},
         },
         kept::{
             index::DELETED,
-            scope::{CACHE_TAG, Scope},
+            scope::{Scope, decides_cache},
         },
     },
-    save_format::{Entry, Owner},
+    save_format::{Details, Entry, Owner},
 };
 
 /// The deepest nesting of directories. Each level holds an open file.
@@ -78,6 +79,10 @@ pub(crate) struct Scanner {
     pub flush: Flush,
     /// The number of changed files that only an audit found.
     pub missed: u32,
+    /// The directories that are left out because they have a cache tag. They are watched, because they may become environments.
+    pub caches: BTreeSet<Arc<Path>>,
+    /// The modification times of directories that differ from the draft's. They start no save, and join the next one.
+    times: BTreeMap<Arc<Path>, Duration>,
     dirty: BTreeMap<Arc<Path>, Check>,
     seen: HashMap<Arc<Path>, Seen>,
     /// The names of each inode in `seen`.
@@ -98,6 +103,8 @@ impl Scanner {
             watch,
             flush: Flush::default(),
             missed: 0,
+            caches: BTreeSet::new(),
+            times: BTreeMap::new(),
             dirty: BTreeMap::new(),
             seen: HashMap::new(),
             names: BTreeSet::new(),
@@ -196,13 +203,16 @@ impl Scanner {
         let has_parent = above.as_os_str().is_empty()
             || matches!(self.draft.tree().get(above), Some(Entry::Directory { .. }));
         match self.scope.open_parent(root, path).map_err(failed(path))? {
-            Some(parent)
-                if has_parent && path.ends_with(CACHE_TAG) && self.scope.is_cache(&parent, above) =>
-            {
+            Some(_) if self.caches.contains(above) && decides_cache(path) => {
+                self.mark(above.into(), Check::Content)
+            }
+            Some(parent) if has_parent && decides_cache(path) && self.scope.is_cache(&parent, above) => {
                 self.mark(above.into(), Check::Mode)
             }
             Some(parent) if has_parent => {
                 self.visit(&parent, path, check)?;
+                let found = rustix::fs::fstat(&parent).map_err(|error| failed(path)(error.into()))?;
+                self.note_time(above, &found);
                 nofollow::await_renames(&parent).map_err(failed(path))?;
             }
             // The parent has been moved or removed, and its event may not be queued yet.
@@ -258,12 +268,18 @@ impl Scanner {
                     Ok(target) => Some(Entry::Link {
                         target: target.into_bytes().into(),
                         owner: self.owner_of(path, &stat),
+                        details: Details {
+                            seconds: metadata::modified(&stat).as_secs(),
+                            nanos: metadata::modified(&stat).subsec_nanos(),
+                            ..Details::default()
+                        },
                     }),
                 }
             }
             None if self.scope.is_bundled(path) => Some(Entry::Link {
                 target: DELETED.into(),
                 owner: Owner::default(),
+                details: Details::default(),
             }),
             _ => None,
         };
@@ -277,41 +293,18 @@ impl Scanner {
         }
     }
 
-    fn visit_directory(
-        &mut self,
-        parent: &File,
-        name: &OsStr,
-        path: &Arc<Path>,
-        check: Check,
-    ) -> Result<(), ScanError> {
-        let opened = nofollow::open(parent, name, FileType::Directory).map_err(failed(path))?;
-        let Some((dir, stat)) = opened.filter(|(dir, _)| !self.scope.is_cache(dir, path)) else {
-            return self.set(parent, path, None);
-        };
-        if path.components().count() > MAX_DEPTH {
-            return Err(refused(path, "is nested more than 100 directories deep"));
+    /// The extended attributes of an open entry. On a file system without any, it keeps those that it was saved with.
+    fn attributes_of(&self, file: &File, path: &Path) -> Result<Attributes, ScanError> {
+        let found = metadata::attributes(file).map_err(failed(path))?;
+        match self
+            .draft
+            .tree()
+            .get(path)
+            .map(|entry| &entry.details().attributes)
+        {
+            Some(saved) if *saved != found && !metadata::stores_attributes(file) => Ok(saved.clone()),
+            _ => Ok(found),
         }
-        let (old, new) = (
-            self.draft.tree().get(path),
-            Entry::Directory {
-                mode: stat.st_mode
-                    & if self.scope.has_owner(path) {
-                        DIRECTORY_MODES
-                    } else {
-                        0o777
-                    },
-                owner: self.owner_of(path, &stat),
-            },
-        );
-        let was_directory = matches!(old, Some(Entry::Directory { .. }));
-        if old != Some(&new) || check == Check::Content {
-            self.flush.add(&dir);
-        }
-        self.set(parent, path, Some(new))?;
-        if check == Check::Mode && was_directory {
-            return Ok(());
-        }
-        self.visit_children(&dir, path, check)
     }
 
     fn set(&mut self, parent: &File, path: &Arc<Path>, entry: Option<Entry>) -> Result<(), ScanError> {
@@ -320,8 +313,16 @@ impl Scanner {
             self.forget(path);
             return Err(refused(path, "has a path or link target of more than 1024 bytes"));
         }
+        if entry
+            .as_ref()
+            .is_some_and(|entry| entry.details().attribute_bytes() > MAX_ATTRIBUTE_BYTES)
+        {
+            self.forget(path);
+            return Err(refused(path, "has more than 48 KiB of extended attributes"));
+        }
         if !matches!(entry, Some(Entry::Directory { .. })) {
             self.watch.unwatch(path);
+            self.forget_directories(path);
             for below in Vec::from_iter(self.draft.tree().below(path).cloned()) {
                 self.watch.unwatch(&below);
                 self.forget(&below);

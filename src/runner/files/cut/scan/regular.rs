@@ -4,14 +4,19 @@ use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc
 
 use rustix::fs::{FileType, Stat};
 
-use super::{ScanError, Scanner, Seen, blocks::read_blocks, failed, refused};
+use super::{ScanError, Scanner, Seen, failed, refused};
 use crate::{
+    archive::PERMISSION_BITS,
     files::{
         changes::Check,
-        disk::nofollow::{self, Stamp},
+        disk::{
+            blocks::read_blocks,
+            metadata,
+            nofollow::{self, Stamp},
+        },
     },
     model::save::MAX_SAVE_BYTES,
-    save_format::{self, Entry},
+    save_format::{self, Details, Entry},
 };
 
 impl Scanner {
@@ -66,9 +71,10 @@ impl Scanner {
     /// Whether a file need not be read.
     fn is_unchanged(&mut self, path: &Arc<Path>, stat: &Stat, check: Check) -> bool {
         let stamp = Stamp::of(stat);
+        let is_as_saved = |entry: &Entry| matches!(entry, Entry::File(file) if file.size == stamp.size && file.modified == metadata::modified(stat).as_secs());
         if check == Check::Restored
             && self.scope.is_as_restored(path)
-            && matches!(self.draft.tree().get(path), Some(Entry::File(file)) if file.size == stamp.size)
+            && self.draft.tree().get(path).is_some_and(is_as_saved)
         {
             self.remember(
                 path,
@@ -110,11 +116,19 @@ impl Scanner {
             .get(path)
             .map(|entry| entry.blocks().to_vec())
             .unwrap_or_default();
-        let (blocks, size) = read_blocks(&file, &stat, &old, &mut self.draft).map_err(failed(path))?;
+        let add = |block: &[u8], at| self.draft.add_block(block, old.get(at));
+        let (blocks, size) = read_blocks(&file, &stat, add).map_err(failed(path))?;
         self.bytes_read += size;
 
         let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);
-        if !has_same_stamp || blocks != old {
+        let inode = if stat.st_nlink > 1 { stamp.inode } else { 0 };
+        // After a restore, all names of a file still have the inode number that they were saved with.
+        let has_same_number = self
+            .draft
+            .tree()
+            .get(path)
+            .is_some_and(|old| old.details().inode == inode);
+        if !has_same_stamp || blocks != old || !has_same_number {
             self.flush.add(&file);
             // A write raises an event only for the name through which the file was opened.
             if stat.st_nlink > 1 {
@@ -135,13 +149,19 @@ impl Scanner {
                 scan: self.scan,
             },
         );
-        let (mode, modified) = (stat.st_mode & 0o777, stat.st_mtime.try_into().unwrap_or(0));
+        let modified = metadata::modified(&stat);
         Ok(Some(Entry::File(save_format::File {
-            mode,
+            mode: stat.st_mode & PERMISSION_BITS,
             owner: self.owner_of(path, &stat),
-            modified,
+            modified: modified.as_secs(),
             size,
             blocks,
+            details: Details {
+                seconds: 0,
+                nanos: modified.subsec_nanos(),
+                inode,
+                attributes: self.attributes_of(&file, path)?,
+            },
         })))
     }
 }

@@ -305,8 +305,10 @@ impl SpecCheck<'_> {
             writable: _,
             released: _,
             kept_files: _,
+            parts,
         } = bundles;
         self.bundle(*code)?;
+        parts.values().try_for_each(|id| self.bundle(*id))?;
         dependencies.map_or(Ok(()), |id| self.bundle(id))
     }
 

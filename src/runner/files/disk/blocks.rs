@@ -7,20 +7,17 @@ use std::{
 
 use rustix::{fs::Stat, io::Errno};
 
-use crate::{
-    files::cut::draft::Draft,
-    save_format::{BLOCK_BYTES, BlockId, HOLE},
-};
+use crate::save_format::{BLOCK_BYTES, BlockId, HOLE};
 
 /// Small enough to stay in the processor's cache until it is hashed.
 const READ_BYTES: u64 = 16 * BLOCK_BYTES as u64;
 
-/// Adds a file's blocks to the draft. Returns them and their size, which is less than in `stat` if the file has shrunk.
-pub(super) fn read_blocks(
+/// Returns the ids of a file's blocks and their size, which is less than in `stat` if the file has shrunk. `identify` gets each
+/// block with its position.
+pub(crate) fn read_blocks(
     mut file: &File,
     stat: &Stat,
-    old: &[BlockId],
-    draft: &mut Draft,
+    mut identify: impl FnMut(&[u8], usize) -> io::Result<BlockId>,
 ) -> io::Result<(Vec<BlockId>, u64)> {
     let (size, block, mut at) = (stat.st_size as u64, BLOCK_BYTES as u64, 0);
     let is_sparse = (stat.st_blocks as u64) * 512 + READ_BYTES < size;
@@ -42,7 +39,7 @@ pub(super) fn read_blocks(
             read += more;
         }
         for block in part[..read].chunks(BLOCK_BYTES) {
-            blocks.push(draft.add_block(block, old.get(blocks.len()))?);
+            blocks.push(identify(block, blocks.len())?);
         }
         at += read as u64;
         if read < part.len() {
