@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Findings, Validity, Verdict};
 use crate::history::{Call, History, Window, calls, windows};
-use crate::nemesis::{REBOOT_IN_PLACE, RESTORE, SAVE_SEEN};
+use crate::nemesis::{LOSSLESS, REBOOT_IN_PLACE, RESTORE, SAVE_SEEN};
 
 const MILLISECOND: u64 = 1_000_000;
 
@@ -30,7 +30,7 @@ pub struct Add {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Audit {
     pub process: String,
-    /// The host name and the path of the state directory. Docker containers differ in the first, and other runners in the second.
+    /// The container's id and the path of the directory. The path is the same in every container.
     pub directory: String,
     /// The result of `PRAGMA integrity_check`.
     pub integrity: String,
@@ -87,7 +87,7 @@ struct Checker {
     losses: Vec<usize>,
 }
 
-/// The verdicts on integrity, order, reports, restarts in place and the final move, in this order.
+/// The verdicts on integrity, order, reports, restarts in place and planned moves, in this order.
 pub fn check(history: &History, workload: &str) -> [Verdict; 5] {
     let mut checker = Checker {
         faults: windows(history),
@@ -96,7 +96,7 @@ pub fn check(history: &History, workload: &str) -> [Verdict; 5] {
         prefix: Findings::new(workload, "rows are a prefix of the written ones"),
         reported: Findings::new(workload, "the status says how far a replica went back"),
         in_place: Findings::new(workload, "a restart or reboot in place loses nothing"),
-        moved: Findings::new(workload, "the final move loses nothing"),
+        moved: Findings::new(workload, "a planned move or restart loses nothing"),
         losses: Vec::new(),
     };
     let mut agents: BTreeMap<&str, Agent<'_>> = BTreeMap::new();
@@ -252,8 +252,8 @@ impl Checker {
             self.in_place
                 .wrong(format!("{loss}, although it ran nowhere else"), &calls);
         }
-        if agent.moved_from.is_some() {
-            self.moved.wrong(format!("{loss} in a move"), &calls);
+        if agent.moved_from.is_some() || self.is_in_lossless_fault(audit) {
+            self.moved.wrong(format!("{loss} in a move or a restart"), &calls);
         }
         let is_in = |save: Option<Timestamp>| {
             save.is_some_and(|at| ended(oldest) < self.earliest_cut(at, ended(audit)))
@@ -266,6 +266,13 @@ impl Checker {
             Some(_) => return,
         };
         self.reported.wrong(format!("{loss}, {why}"), &calls);
+    }
+
+    /// Whether an audit followed a step of a fault that must lose nothing. Such a fault lasts until its last audit.
+    fn is_in_lossless_fault(&self, audit: &Call<'_>) -> bool {
+        self.faults
+            .iter()
+            .any(|one| LOSSLESS.contains(&one.fault.as_str()) && (one.from..one.to).contains(&ended(audit)))
     }
 
     /// The date of the latest save that a fault saw before this audit.

@@ -184,12 +184,13 @@ const SERVICE_SETS: [(&str, &[&str], bool); 14] = [
 ];
 
 /// The fault sets that only `files` and `files-sync` have.
-const FILE_SETS: [(&str, &[&str], bool); 6] = [
+const FILE_SETS: [(&str, &[&str], bool); 7] = [
     ("machines die and reboot", &["host-death", "host-reboot"], true),
     ("reboots", &["host-reboot", "host-blackout"], false),
     ("power cut of everything", &["host-power-all"], false),
     ("machines' disks full", &["host-disk-full", "host-death"], false),
     ("quota full", &["quota"], false),
+    ("cached directories", &["return"], false),
     (
         "machines and managers",
         &["host-death", "kill-all", "partition-leader", "power-all", RESPAWN],

@@ -41,7 +41,7 @@ use serde_json::Value;
 
 pub use self::blobs::BLOB_ALL;
 pub use self::drive::{Lane, RECOVERS_WITHIN, Strike, drive};
-pub(crate) use self::files::{REBOOT_IN_PLACE, SAVE_SEEN, SMALL_QUOTA};
+pub(crate) use self::files::{LOSSLESS, REBOOT_IN_PLACE, SAVE_SEEN, SMALL_QUOTA};
 pub(crate) use self::lasting::LASTING;
 pub(crate) use self::machines::MACHINE_DRAIN;
 pub use self::outage::must_serve_during;

@@ -33,7 +33,7 @@ use super::{Fault, Tools, is_planned};
 use crate::cluster::Guise;
 
 /// The families, each with what it is.
-pub const FAMILIES: [(&str, &str); 28] = [
+pub const FAMILIES: [(&str, &str); 29] = [
     ("kill", "managers that are killed"),
     ("pause", "managers that stand still"),
     ("partition", "links that are cut"),
@@ -82,6 +82,7 @@ pub const FAMILIES: [(&str, &str); 28] = [
     ),
     ("week", "a week passes, with machines on or off"),
     ("quota", "a quota that has no room for the saves of `files`"),
+    ("return", "agents of `files` that return to a cached directory"),
     (
         "everything",
         "kills, pauses, partitions, bad links, clocks and slow disks at once",

@@ -153,6 +153,19 @@ fn the_final_move_must_happen_and_lose_nothing() {
 }
 
 #[test]
+fn no_report_excuses_a_loss_in_a_planned_return() {
+    let during = |fault: &str| {
+        check(
+            &[],
+            &format!("65 nemesis start-{fault} 0\n95 nemesis stop-{fault} 0"),
+        )
+    };
+    breaks(&during("return-moves")[MOVED], "in a move");
+    breaks(&during("return-reboot")[MOVED], "in a move");
+    during("return-death").iter().for_each(holds);
+}
+
+#[test]
 fn a_restore_of_the_cluster_may_lose_rows_in_place_but_must_report_them() {
     let lost = ("[1,2,5,6]", "[1,2]");
     let verdicts = check(&[lost, ("host-reboot", "restore")], "");

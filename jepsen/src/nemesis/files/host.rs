@@ -24,7 +24,7 @@ pub(super) enum Until {
 }
 
 /// Waits until the agent is placed.
-async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
+pub(super) async fn host_of(ctx: &NemesisContext, agent: &str) -> Arc<Runner> {
     loop {
         if let Ok(view) = ctx.cluster.client.agent(agent).await
             && let Some(name) = view.replicas.first().and_then(|one| one.container_name.as_ref())

@@ -1,7 +1,9 @@
-//! Faults for `files` and `files-sync`: the machine of an agent fails, or the cluster has no room for its saves.
+//! Faults for `files` and `files-sync`: the machine of an agent fails, the cluster has no room for its saves, or it returns to an
+//! earlier container.
 
 mod host;
 mod quota;
+mod returns;
 
 use std::time::{Duration, SystemTime};
 
@@ -14,6 +16,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 pub use self::quota::SMALL_QUOTA;
+use self::returns::Trip;
 use super::{Effect, Fault, NemesisContext, Tools};
 
 /// Recorded when the managers list a save: `{agent: its date}`.
@@ -21,6 +24,12 @@ pub const SAVE_SEEN: &str = "save-seen";
 
 /// The fault after which a replica must start from the disk of its own machine.
 pub const REBOOT_IN_PLACE: &str = "host-reboot";
+
+const RETURN_MOVES: &str = "return-moves";
+const RETURN_REBOOT: &str = "return-reboot";
+
+/// The faults that move or restart a replica, and must lose none of its writes.
+pub const LOSSLESS: [&str; 2] = [RETURN_MOVES, RETURN_REBOOT];
 
 const POLL: Duration = Duration::from_millis(300);
 
@@ -36,10 +45,13 @@ pub enum FilesFault {
     DiskFull,
     QuotaFull,
     QuotaDeath,
+    ReturnMoves,
+    ReturnReboot,
+    ReturnDeath,
 }
 
 impl FilesFault {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Death,
         Self::Reboot,
         Self::Blackout,
@@ -47,6 +59,9 @@ impl FilesFault {
         Self::DiskFull,
         Self::QuotaFull,
         Self::QuotaDeath,
+        Self::ReturnMoves,
+        Self::ReturnReboot,
+        Self::ReturnDeath,
     ];
 }
 
@@ -77,6 +92,9 @@ impl Fault for FilesFault {
             Self::DiskFull => "host-disk-full",
             Self::QuotaFull => "quota-full",
             Self::QuotaDeath => "quota-death",
+            Self::ReturnMoves => RETURN_MOVES,
+            Self::ReturnReboot => RETURN_REBOOT,
+            Self::ReturnDeath => "return-death",
         }
     }
 
@@ -91,6 +109,9 @@ impl Fault for FilesFault {
             Self::DiskFull => "a machine's disk fills up, and has room again later",
             Self::QuotaFull => "other checkpoints use up `blobs.quota` until saves fail",
             Self::QuotaDeath => "the same, and then a machine dies",
+            Self::ReturnMoves => "an agent is restarted, and moved back and forth between two containers",
+            Self::ReturnReboot => "the same, with power cuts between the steps",
+            Self::ReturnDeath => "an agent fails over to the container that it has left, and is moved back",
         }
     }
 
@@ -98,7 +119,7 @@ impl Fault for FilesFault {
         Tools {
             files: true,
             disks: *self == Self::PowerAll,
-            volumes: *self != Self::QuotaFull,
+            volumes: !matches!(self, Self::QuotaFull | Self::ReturnMoves),
             quota: matches!(self, Self::QuotaFull | Self::QuotaDeath),
             ..Tools::default()
         }
@@ -121,6 +142,9 @@ impl Fault for FilesFault {
             Self::PowerAll => host::cut_all_power(ctx, agent).await,
             Self::DiskFull => host::fill_disk(ctx, agent).await,
             Self::QuotaFull | Self::QuotaDeath => quota::exhaust(ctx, agent, *self == Self::QuotaDeath).await,
+            Self::ReturnMoves => Trip::plan(ctx, agent).await?.move_back_and_forth().await,
+            Self::ReturnReboot => Trip::plan(ctx, agent).await?.move_through_reboots().await,
+            Self::ReturnDeath => Trip::plan(ctx, agent).await?.fail_over_and_back().await,
         }
     }
 }

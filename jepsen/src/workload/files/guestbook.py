@@ -15,7 +15,6 @@ With `consume`, the program also stores each message of its mailbox as an entry,
 import hashlib
 import json
 import os
-import socket
 import sqlite3
 import sys
 import threading
@@ -132,7 +131,8 @@ def audit() -> Response:
         integrity, rows = str(error), []
     return 200, {
         "process": PROCESS,
-        "directory": f"{socket.gethostname()}:{DATA}",
+        # The path is the same in every container.
+        "directory": f"{os.environ.get('QUORATE_CONTAINER')}:{DATA}",
         "integrity": integrity,
         "rows": [entry for entry, _ in rows],
         "bad_uploads": [entry for entry, sha256 in rows if not has_upload(entry, sha256)],
