@@ -27,6 +27,7 @@
 //! | `scale` | another measurement: runner sessions in great number |
 //! | `hub` | another measurement: messages between agents, beside JetStream |
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
+//! | `deploy::restarts` | another measurement: the cost of files in restarts, wakes, moves and deploys, beside `rsync` |
 //! | `files` | another measurement: incremental saves of state directories, beside Litestream and restic |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
@@ -101,6 +102,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                             Some(Command::Scale(options)) => scale::run(options).await,
                             Some(Command::Hub(options)) => hub::run(options).await,
                             Some(Command::Deploy(options)) => deploy::run(options).await,
+                            Some(Command::Restarts(options)) => deploy::restarts::run(options).await,
                             Some(Command::Files(options)) => files::run(options).await,
         Some(Command::Keys(options)) => keys::run(options).await,
                             Some(Command::Gateway(options)) => gateway::run(options).await,

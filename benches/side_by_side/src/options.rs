@@ -30,6 +30,7 @@ pub enum Command {
     Scale(scale::Options),
     Hub(hub::Options),
     Deploy(deploy::Options),
+    Restarts(deploy::restarts::Options),
     Files(crate::files::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
@@ -46,6 +47,7 @@ impl Arguments {
             Some(Command::Hub(options)) => options.workers,
             Some(
                 Command::Deploy(_)
+                | Command::Restarts(_)
                 | Command::Files(_)
                 | Command::Keys(_)
                 | Command::Gateway(_)

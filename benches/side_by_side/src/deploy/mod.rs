@@ -10,12 +10,14 @@
 //! | `relay` | counts the bytes that are sent to a manager |
 //! | `reference` | `tar`, `zstd` and three synced copies |
 //! | `measure`, `crowd` | the measurements |
+//! | `restarts` | a command of its own: restarts, wakes, moves and deploys beside many files |
 
 mod crowd;
 mod measure;
 mod options;
 mod reference;
 mod relay;
+pub mod restarts;
 mod stage;
 
 use std::path::Path;

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::Write,
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -18,7 +18,7 @@ use crate::hub::until_within;
 pub const FILE_MIB: u64 = 16;
 
 /// The line of an agent's script that [`directory`] needs.
-pub const REPORT_DIRECTORY: &str = r#"pwd >"$STAGE/directory""#;
+pub const REPORT_DIRECTORY: &str = r#"echo "$QUORATE_CONTAINER $PWD" >"$STAGE/directory""#;
 
 pub fn random_mib() -> Vec<u8> {
     let mut block = vec![0; 1 << 20];
@@ -28,7 +28,7 @@ pub fn random_mib() -> Vec<u8> {
 
 /// The location of the files in the state directory of the agent's latest process.
 pub async fn directory(stage: &Stage) -> Result<PathBuf> {
-    Ok(Path::new(&stage.line_in("directory").await?).join("data"))
+    Ok(stage.directory_in("directory").await?.join("data"))
 }
 
 /// Gives the agent `mib` of files, named `0`, `1` and so on, and waits until they are saved. Returns their directory and the

@@ -24,7 +24,7 @@ pub const WARM_UP: Duration = Duration::from_secs(2);
 
 /// A process after the first leaves the restored database alone, and reports its directory.
 const SCRIPT: &str = r#"test -e "$STAGE/writes" || exec python3 -c "$WRITER" "$STAGE/writes" "$RATE"
-pwd >"$STAGE/restored"
+echo "$QUORATE_CONTAINER $PWD" >"$STAGE/restored"
 exec sleep 86400"#;
 
 const COUNT: &str = r#"import sqlite3, sys
@@ -98,7 +98,7 @@ pub async fn lag(run: &Run<'_>, round: u32) -> Result<Vec<Figure>> {
 /// The second count checks `saved_at`, on which every lag here depends.
 async fn lose_writes(stage: &Stage) -> Result<[usize; 2]> {
     let _frozen = stage.lose_first_machine().await;
-    let kept = count_rows(&Path::new(&stage.line_in("restored").await?).join("state.db")).await?;
+    let kept = count_rows(&stage.directory_in("restored").await?.join("state.db")).await?;
     let agent = stage.api.agent(AGENT).await?;
     let saved_at = agent
         .replicas

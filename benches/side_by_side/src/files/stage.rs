@@ -1,9 +1,14 @@
 //! Three managers with gateways, and runners whose agents are bash scripts.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, Condition};
+use quorate_model::KEPT_FILES_ROOT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -140,6 +145,17 @@ impl Stage {
             Ok(text.trim_end().to_owned())
         })
         .await
+    }
+
+    /// Waits for a line `CONTAINER DIRECTORY`, and returns the path that the directory has outside the agent's mount namespace.
+    pub async fn directory_in(&self, file: &str) -> Result<PathBuf> {
+        let line = self.line_in(file).await?;
+        let (container, path) = line.split_once(' ').context("the agent reported no directory")?;
+        let Ok(below) = Path::new(path).strip_prefix(KEPT_FILES_ROOT) else {
+            return Ok(path.into());
+        };
+        let runner = self.api.container(container).await?.name;
+        Ok(self.dir.join(runner.as_str()).join("agents").join(below))
     }
 
     pub async fn end(self) -> Result<()> {

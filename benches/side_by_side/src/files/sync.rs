@@ -1,9 +1,6 @@
 //! What `sync` costs and what it keeps: `sqlite_server.py` through a gateway, beside the same agent without `sync`.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant, SystemTime},
-};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use futures::future::{join, try_join_all};
@@ -24,7 +21,7 @@ const SERVER: &str = include_str!("sqlite_server.py");
 
 /// A process after the first leaves the restored database alone, and reports its directory.
 const SCRIPT: &str = r#"test -e "$STAGE/$QUORATE_AGENT" || { touch "$STAGE/$QUORATE_AGENT"; exec python3 -c "$SERVER" "$MODE" "$MIB"; }
-pwd >"$STAGE/restored"
+echo "$QUORATE_CONTAINER $PWD" >"$STAGE/restored"
 exec sleep 86400"#;
 
 const CALLERS: usize = 64;
@@ -202,7 +199,7 @@ async fn lost_writes(run: &Run<'_>, round: u32, sync: bool) -> Result<usize> {
         }
     };
     let (frozen, ()) = join(stage.lose_first_machine(), write).await;
-    let kept = count_rows(&Path::new(&stage.line_in("restored").await?).join("state.db")).await?;
+    let kept = count_rows(&stage.directory_in("restored").await?.join("state.db")).await?;
     drop(frozen);
     stage.end().await?;
     // The ids count the rows. Writes without a response may be kept too.
