@@ -61,9 +61,6 @@ pub const MAX_ATTRIBUTE_BYTES: usize = 48 << 10;
 /// The start of the names of the extended attributes that a save keeps. The others need privileges, or name users by their numbers.
 pub const USER_ATTRIBUTES: &[u8] = b"user.";
 
-/// What precedes the name of an extended attribute in a pax header.
-const ATTRIBUTE_KEY: &[u8] = b"SCHILY.xattr.";
-
 /// The combined length of all paths and link targets, in bytes. Some of them are held in memory during unpacking.
 const MAX_NAMES_BYTES: usize = 32 << 20;
 

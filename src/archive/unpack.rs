@@ -12,12 +12,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use rustix::fs::{XattrFlags, lsetxattr};
 use tar::{Archive, Entry, EntryType, Header};
 
-use super::{
-    ATTRIBUTE_KEY, ArchiveError, BUFFER_BYTES, Budget, PERMISSION_BITS, USER_ATTRIBUTES, link_stays_inside,
-};
+use super::{ArchiveError, BUFFER_BYTES, Budget, PERMISSION_BITS, link_stays_inside};
 use crate::model::{MAX_BUNDLE_BYTES, is_in_image, save::MAX_SAVE_BYTES};
 
 /// The most that may be read between two entries. The `tar` crate holds long names and extended headers in memory.
@@ -31,7 +28,7 @@ const MAX_WINDOW_LOG: u32 = 25;
 pub enum Kind {
     /// A bundle. Everything is read-only for all users, and links must stay inside.
     Bundle,
-    /// A state directory. Entries keep their permissions, times and extended attributes, and links may point anywhere.
+    /// A state directory. Entries keep their permissions and modification times, and links may point anywhere.
     StateDirectory {
         /// The user and group that get the files.
         owner: Option<(u32, u32)>,
@@ -252,10 +249,7 @@ impl<'a> Target<'a> {
         }
         self.create_parents(&path)?;
         match (kind, link) {
-            (EntryType::Directory, _) => {
-                self.create_directory(path.clone(), access)?;
-                self.set_attributes(&path, entry)
-            }
+            (EntryType::Directory, _) => self.create_directory(path, access),
             (EntryType::Regular, _) => self.create_file(&path, access, entry),
             (EntryType::Link, Some(original)) => {
                 let linked = fs::hard_link(self.root.join(inside(&original)?), self.root.join(&path));
@@ -311,29 +305,7 @@ impl<'a> Target<'a> {
         if copied != entry.size() {
             return Err(ArchiveError::entry(path, "is truncated"));
         }
-        self.set_attributes(path, entry)?;
         self.set_access(path, access)
-    }
-
-    fn set_attributes(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> Result<(), ArchiveError> {
-        let records = entry.pax_extensions().map_err(ArchiveError::Malformed)?;
-        for record in records.into_iter().flatten().flatten() {
-            let name = record.key_bytes().strip_prefix(ATTRIBUTE_KEY);
-            if let Some(name) =
-                name.filter(|name| name.starts_with(USER_ATTRIBUTES) && self.kind != Kind::Bundle)
-            {
-                match lsetxattr(
-                    self.root.join(path),
-                    name,
-                    record.value_bytes(),
-                    XattrFlags::empty(),
-                ) {
-                    Err(rustix::io::Errno::NOTSUP) => {}
-                    set => set.map_err(ArchiveError::io(path))?,
-                }
-            }
-        }
-        Ok(())
     }
 
     fn set_access(&self, path: &Path, access: Access) -> Result<(), ArchiveError> {

@@ -84,8 +84,8 @@ impl<'de> Deserialize<'de> for BundleId {
 pub struct Bundles {
     /// The agent's code. Its directory is the default working directory, and is named in `QUORATE_CODE_DIR`.
     pub code: BundleId,
-    /// The agent's dependencies, whose directory is named in `QUORATE_DEPS_DIR`. Its subdirectories `bin` and `python` are
-    /// prepended to `PATH` and `PYTHONPATH`.
+    /// The agent's dependencies, whose directory is named in `QUORATE_DEPS_DIR`. The programs in its `bin` come first on
+    /// `PATH`, and its `python` on `PYTHONPATH`. With a `pyvenv.cfg`, it is the replica's virtual environment.
     #[serde(default)]
     pub dependencies: Option<BundleId>,
     /// The git commit that the code came from, with `-dirty` appended if it had uncommitted changes. Changing only this field

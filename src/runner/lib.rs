@@ -56,10 +56,6 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-pub use self::bundles::cache::remove_bundles;
-pub use self::connection::pace;
-pub use self::error::RunnerError;
-pub use self::process::exec;
 use self::{
     access::{
         identity::{Identity, Managers},
@@ -86,6 +82,7 @@ use self::{
     liveness::{fence::Fence, lease::Lease},
     streams::connections::StreamConnections,
 };
+pub use self::{bundles::cache::remove_bundles, connection::pace, error::RunnerError, process::exec};
 use crate::{
     config::RunnerConfig,
     model::{

@@ -160,6 +160,19 @@ impl Stage {
         self.cluster.ready(name).await;
     }
 
+    /// Where a path that an agent's first replica sees is on this machine, if its runner is a process.
+    pub async fn on_disk(&self, agent: &str, path: &str) -> std::path::PathBuf {
+        let runner = self
+            .running(agent)
+            .await
+            .replicas
+            .remove(0)
+            .container_name
+            .unwrap();
+        let inner = path.strip_prefix("/var/lib/quorate/runner/").unwrap_or(path);
+        self.cluster.dir.path().join(runner.as_str()).join(inner)
+    }
+
     pub fn image(&self) -> &str {
         &self.id
     }

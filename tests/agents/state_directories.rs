@@ -129,13 +129,11 @@ async fn a_job_saves_before_it_is_done_and_a_failed_save_is_reported() {
     assert_eq!(stage.running("big").await.restarts, 0);
 }
 
-/// The path of the state directory, as the running process of `app` sees it.
+/// The state directory of the running process of `app`.
 async fn directory(stage: &Stage) -> PathBuf {
     stage.running("app").await;
-    stage
-        .ok("agent exec app -- printf %s $QUORATE_STATE_DIR")
-        .await
-        .into()
+    let path = stage.ok("agent exec app -- printf %s $QUORATE_STATE_DIR").await;
+    stage.on_disk("app", &path).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

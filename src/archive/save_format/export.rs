@@ -2,15 +2,15 @@
 //!
 //! The archive's size follows from the tree, and any part of it can be produced without reading the blocks before it. The size is
 //! stored with each save, so the layout must not change. Long names use the extension of
-//! [GNU tar](https://www.gnu.org/software/tar/manual/html_node/Standard.html), and extended attributes a pax header. Each name of a hard link is
-//! a file of its own, so that any directory can be exported alone.
+//! [GNU tar](https://www.gnu.org/software/tar/manual/html_node/Standard.html). That layout has no room for extended attributes, and each name
+//! of a hard link is a file of its own.
 
 use std::{collections::btree_map::Range, os::unix::ffi::OsStrExt, path::Path, sync::Arc};
 
 use tar::EntryType;
 
 use super::{BLOCK_BYTES, BlockId, Entry, HOLE, Template, Tree};
-use crate::{ATTRIBUTE_KEY, Attributes, PERMISSION_BITS};
+use crate::{Attributes, PERMISSION_BITS};
 
 const RECORD_BYTES: usize = 512;
 pub(super) const TRAILER_BYTES: usize = 2 * RECORD_BYTES;
@@ -29,25 +29,7 @@ pub(super) fn archived_bytes(path: usize, entry: &Entry) -> u64 {
     let names: usize = long
         .map(|name| RECORD_BYTES + (name + 1).next_multiple_of(RECORD_BYTES))
         .sum();
-    let attributes = match pax_records(entry).len() {
-        0 => 0,
-        bytes => RECORD_BYTES + bytes.next_multiple_of(RECORD_BYTES),
-    };
-    (names + attributes + RECORD_BYTES) as u64 + entry.size().next_multiple_of(RECORD_BYTES as u64)
-}
-
-/// An entry's extended attributes, as [pax records](https://pubs.opengroup.org/onlinepubs/9799919799/utilities/pax.html).
-fn pax_records(entry: &Entry) -> Vec<u8> {
-    let mut records = Vec::new();
-    for (name, value) in &entry.details().attributes {
-        let rest = [b" ", ATTRIBUTE_KEY, name, b"=", value, b"\n"].concat();
-        // A record starts with its length, which includes its own digits.
-        let digits = |number: usize| number.to_string().len();
-        let length = rest.len() + digits(rest.len() + digits(rest.len()));
-        records.extend(length.to_string().into_bytes());
-        records.extend(rest);
-    }
-    records
+    (names + RECORD_BYTES) as u64 + entry.size().next_multiple_of(RECORD_BYTES as u64)
 }
 
 /// The consecutive parts of a tree's archive.
@@ -87,13 +69,6 @@ impl<'a> Export<'a> {
     }
 
     fn push_headers(&self, part: &mut Template, path: &[u8], entry: &Entry) {
-        let records = pax_records(entry);
-        if !records.is_empty() {
-            let header = Attributes::of_bundle(false).header(EntryType::XHeader, records.len() as u64);
-            push_header(part, header, b"././@PaxHeader", b"");
-            part.push(&records);
-            pad(part);
-        }
         for (kind, name) in [
             (EntryType::GNULongName, path),
             (EntryType::GNULongLink, entry.target()),

@@ -65,7 +65,7 @@ pub struct Details {
 }
 
 impl Details {
-    /// An upper bound on the encoding of its attributes, in a header or in a tar archive.
+    /// An upper bound on the encoding of its attributes.
     pub fn attribute_bytes(&self) -> usize {
         let sizes = self.attributes.iter();
         sizes.map(|(name, value)| name.len() + value.len() + 24).sum()

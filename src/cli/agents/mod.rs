@@ -369,7 +369,10 @@ impl Change {
             AgentAction::Rollback(_) | AgentAction::RollbackWithData(_) => {
                 let request =
                     async |client: &Client| client.try_change_agent(&self.name, action, Condition::Any).await;
-                tried = permission.send(client, request).await?;
+                tried = permission
+                    .send(client, request)
+                    .await
+                    .map_err(|error| CliError::from(error).without_busy())?;
                 Replacement::Update {
                     next: tried.agent.as_ref().map(|agent| &*agent.spec),
                     copied_files: &[],

@@ -130,7 +130,8 @@ mod tests {
                 "-",
                 "python3 3.11.2, sh",
                 "-",
-                "-"
+                "-",
+                "at the same paths as in other containers"
             ]
         );
         found.separation = Isolation {

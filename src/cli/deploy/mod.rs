@@ -284,8 +284,10 @@ impl Deployment<'_> {
         }
         let uses_launcher = |draft: &Draft| draft.commands.iter().any(|all| all.main.uses_launcher());
         let stored = self.stored_parts(project, sources.listing).await;
-        let (code, git_commit) =
-            pack_project(project.clone(), drafts.iter().any(uses_launcher), stored).await?;
+        let mut inferred = drafts.iter().flat_map(|draft| &draft.commands);
+        let has_release = project.settings.release.is_some() || inferred.any(|all| all.release.is_some());
+        let with_launcher = drafts.iter().any(uses_launcher);
+        let (code, git_commit) = pack_project(project.clone(), with_launcher, has_release, stored).await?;
         let mut prepared = Vec::new();
         for mut draft in drafts {
             let mut archive = None;

@@ -133,6 +133,14 @@ impl CliError {
         self.code
     }
 
+    /// Drops the API's code `busy` from a conflict that waiting does not resolve.
+    pub(crate) fn without_busy(mut self) -> Self {
+        if let Some(detail) = self.what.strip_suffix(" (busy)") {
+            self.what = detail.into();
+        }
+        self
+    }
+
     /// Says it on standard error.
     pub fn print(&self) {
         if self.what.is_empty() {

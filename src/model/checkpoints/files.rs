@@ -177,6 +177,14 @@ impl AgentSpec {
         }
     }
 
+    /// Whether it has a field of cluster version 5 that concerns its files.
+    pub(crate) fn mentions_files_of_v5(&self) -> bool {
+        self.conflict_choices().next().is_some()
+            || self.mentions_kept_image()
+            || self.has_code_parts()
+            || self.files.iter().any(|files| files.home.is_some())
+    }
+
     /// The part of `files` whose change restarts the process.
     pub(crate) fn saved_scope(&self) -> Option<[&[String]; 2]> {
         self.files_policy()

@@ -71,6 +71,10 @@ impl Dirs {
         if owns_root && let Err(error) = view::relocate(&agents) {
             tracing::debug!(%error, "cannot move the agents' directory to its standard path");
         }
+        if agents.is_symlink() && Uid::effective().is_root() {
+            // Agents' own users may need the old path, and `run`.
+            fs::set_permissions(data, Permissions::from_mode(0o711))?;
+        }
         let dirs = Self {
             agents: agents.canonicalize()?,
             logs: data.join("logs"),

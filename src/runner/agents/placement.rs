@@ -18,7 +18,7 @@
 //!
 //! After three crashes in five minutes the task gives up, and the managers reschedule the replica elsewhere.
 
-use std::{future::pending, ops::Deref, sync::Arc, time::Duration};
+use std::{ops::Deref, sync::Arc, time::Duration};
 
 use tokio::{
     task::JoinHandle,
@@ -88,7 +88,7 @@ pub(crate) struct DesiredPlacement {
 
 impl DesiredPlacement {
     /// Whether what was done for an earlier order is right for this one, too.
-    pub(super) fn continues(&self, earlier: &Self) -> bool {
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
         (self.epoch, self.want) == (earlier.epoch, earlier.want)
             && (self.generation == earlier.generation || self.spec.runs_as(&earlier.spec))
     }
@@ -146,7 +146,7 @@ impl Actor {
                 TargetState::Stop => self.report_stopped(&order).await,
                 TargetState::Leave => break,
             }
-            self.idle(&order, pending()).await;
+            self.idle(&order, None).await;
         }
         if self.orders.borrow().want == TargetState::Leave {
             self.context.facilities.clone().vacate(self.id).await;
@@ -272,7 +272,7 @@ impl Actor {
             let mut reason = Reason::from(format!("{words}; starts again in {:.1} s", pause.as_secs_f64()));
             reason.details.last_exit = Some(code);
             self.report_reason(order, AgentState::Starting, reason, restarts);
-            if !self.idle(order, sleep(pause)).await {
+            if !self.idle(order, Some(pause)).await {
                 return;
             }
         }

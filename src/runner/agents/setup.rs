@@ -2,13 +2,7 @@
 //!
 //! A process that is taken up gets the same again from its record, and nothing that it has is changed.
 
-use std::{
-    fs::DirBuilder,
-    io,
-    os::unix::fs::DirBuilderExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fs::DirBuilder, io, os::unix::fs::DirBuilderExt, path::Path, sync::Arc};
 
 use super::{
     context::AgentContext,
@@ -173,7 +167,12 @@ impl Setup {
         };
         // A program with privileges or with a container of its own may switch to a user that could not enter it.
         if place.confinement.unprivileged && !spec.has_own_containers() && !spec.env.contains_key(TMPDIR) {
-            let dir = provide_private(&scratch.join(TMP), files.owner).map_err(failed)?;
+            let dir = if is_lasting {
+                facilities.state.tmp(&facilities.state.entry(who.replica))
+            } else {
+                home.join(TMP)
+            };
+            provide_private(&dir, files.owner).map_err(failed)?;
             env.insert(0, (TMPDIR.into(), dir.into()));
         }
         if !record.gpus.is_empty() {
@@ -291,10 +290,12 @@ pub(super) fn labels(who: AgentIdentity, order: &DesiredPlacement) -> LogLabels 
 }
 
 /// Creates a directory that only the agent's user can enter, in one of the runner's.
-fn provide_private(dir: &Path, owner: Option<Account>) -> io::Result<PathBuf> {
+fn provide_private(dir: &Path, owner: Option<Account>) -> io::Result<()> {
+    if let Some(parent) = dir.parent().filter(|parent| parent.ends_with(TMP)) {
+        passable(parent)?;
+    }
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    give(dir, owner)?;
-    Ok(dir.into())
+    give(dir, owner)
 }
 
 /// Whether the runner provides `$PORT`, if nothing else sets it.

@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::code::Code;
 use crate::{files::disk::flush::sync_dir, isolation::account::Account};
 
 /// The name of a file that is being copied. No kept file has it, because a path cannot start with `/`.
@@ -73,17 +74,17 @@ impl KeptFiles<'_> {
     }
 
     /// Copies the bundle's version of each file that the state directory lacks. No process of the replica may be running.
-    pub fn seed(self, bundle: &Path, owner: Option<Account>) -> io::Result<()> {
+    pub fn seed(self, code: &Code, owner: Option<Account>) -> io::Result<()> {
         for path in self.paths {
             match self.place_of(path).symlink_metadata() {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                Err(_) if bundle.join(path).is_file() => {}
+                Err(_) if code.locate(path.as_ref()).is_file() => {}
                 _ => continue,
             }
             // SQLite's write-ahead log has the latest transactions, and its journal undoes an unfinished one. Those of a deleted
             // database would corrupt the new one. The database comes last, because it marks the copy as complete.
             for name in ["-wal", "-journal", ""].map(|suffix| format!("{path}{suffix}")) {
-                let (source, partial) = (bundle.join(&name), self.state_dir.join(PARTIAL));
+                let (source, partial) = (code.locate(name.as_ref()), self.state_dir.join(PARTIAL));
                 remove_if_present(&self.place_of(&name))?;
                 if source.is_file() {
                     remove_if_present(&partial)?;
@@ -119,7 +120,11 @@ mod tests {
         for version in ["first", "second"] {
             fs::write(bundle.join("a.db"), version).unwrap();
             fs::write(bundle.join("a.db-journal"), version).unwrap();
-            kept.seed(bundle, None).unwrap();
+            kept.seed(
+                &Code::whole(crate::model::BundleId(crate::model::BlobId([0; 32])), bundle),
+                None,
+            )
+            .unwrap();
             assert_eq!(read(), [Some("first".into()), Some("first".into()), None]);
         }
     }

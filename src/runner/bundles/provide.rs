@@ -95,13 +95,14 @@ impl Actor {
         };
         let services = &self.context.facilities;
         let state_dir = services.state.path(&services.dirs.home(self.id), self.replica);
-        let (code, paths) = (services.bundles.path(bundles.code), bundles.kept_files.clone());
+        let services = services.clone();
+        let bundles = bundles.clone();
         let seeded = blocking(move || {
             KeptFiles {
-                paths: &paths,
+                paths: &bundles.kept_files,
                 state_dir: &state_dir,
             }
-            .seed(&code, owner)
+            .seed(&services.bundles.code(&bundles), owner)
         })
         .await;
         seeded.map_err(|error| format!("cannot copy a kept file into the state directory: {error}"))

@@ -89,6 +89,7 @@ impl ReplicaFiles {
             assignment: assignment.clone(),
             status: status.clone(),
             written: Default::default(),
+            preload_ends: Default::default(),
         };
         Self {
             schedule: Schedule {

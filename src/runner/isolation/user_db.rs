@@ -33,7 +33,12 @@ const OTHER: &str = ",,,,";
 
 /// The name of a replica's own user and group.
 pub(crate) fn user_name(replica: ReplicaId) -> String {
-    format!("agent-{}-{}", replica.agent.0, replica.ordinal)
+    let id = replica.agent.to_string();
+    format!(
+        "agent-{}-{}",
+        id.strip_prefix("a-").unwrap_or(&id),
+        replica.ordinal
+    )
 }
 
 /// One user, with a group of the same name and number.

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt, future::OptionFuture};
 use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
@@ -23,12 +24,15 @@ use crate::{
         setup::Setup,
     },
     blocking,
-    model::PlacementId,
+    model::{AgentState, PlacementId},
     process::handle::{Launch, kill_all},
 };
 
 /// How long the save after a command is retried.
 const SAVED_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long a command may delay the restart of a process.
+const LONGEST_DELAY: Duration = Duration::from_secs(10 * 60);
 
 /// The interval at which a killed command is checked.
 const CHECK: Duration = Duration::from_millis(10);
@@ -74,27 +78,35 @@ impl Visits {
 }
 
 impl Actor {
-    /// Waits for `until` while there is no process, and serves commands meanwhile. Returns false if the order has ended.
-    pub(crate) async fn idle(&self, order: &DesiredPlacement, until: impl Future<Output = ()>) -> bool {
+    /// Serves commands while there is no process: for the `pause` before a restart, or else until the order ends. Returns false if it
+    /// has ended.
+    pub(crate) async fn idle(&self, order: &DesiredPlacement, pause: Option<Duration>) -> bool {
         let visits = &self.context.facilities.visits;
         let (sender, mut requests) = mpsc::channel(1);
         if order.want == TargetState::Run && order.spec.has_saves() {
             visits.lock().insert(self.id, sender);
         }
-        let mut until = pin!(until);
+        let mut paused = pin!(OptionFuture::from(pause.map(sleep)).fuse());
         let goes_on = loop {
             tokio::select! {
                 biased;
                 () = self.dismissed(order) => break false,
-                Some(request) = requests.recv() => Box::pin(self.serve_visit(order, request)).await,
-                () = &mut until => break true,
+                Some(()) = &mut paused => break true,
+                Some(request) = requests.recv() => {
+                    if pause.is_some() {
+                        let reason = "its restart waits for a command of `agent exec` in its files";
+                        self.report_step(order, AgentState::Starting, reason.into());
+                    }
+                    Box::pin(self.serve_visit(order, request, pause.map(|_| LONGEST_DELAY))).await;
+                }
             }
         };
         visits.lock().remove(&self.id);
         goes_on
     }
 
-    async fn serve_visit(&self, order: &DesiredPlacement, request: Request) {
+    /// The command is killed after `limit`.
+    async fn serve_visit(&self, order: &DesiredPlacement, request: Request, limit: Option<Duration>) {
         self.is_muted.store(true, Ordering::Relaxed);
         let (report, saved) = oneshot::channel();
         let ended = CancellationToken::new();
@@ -111,10 +123,11 @@ impl Actor {
                 tokio::select! {
                     () = ended.cancelled() => {}
                     () = self.dismissed(order) => {}
+                    Some(()) = OptionFuture::from(limit.map(sleep)) => {}
                     () = self.files.schedule.keep_saving(order.clone(), shims.clone()) => {}
                 }
-                // The last save must follow the last write.
-                while !shims.all().is_empty() {
+                // The last save must follow the last write, and the command may not have started yet.
+                while !(ended.is_cancelled() && shims.all().is_empty()) {
                     shims.all().into_iter().for_each(kill_all);
                     sleep(CHECK).await;
                 }

@@ -40,12 +40,16 @@ async fn write_and_save(stage: &Stage, text: &str) {
 
 /// Pauses the agent, and waits until only the managers have its files.
 async fn pause(stage: &Stage) {
-    let directory = PathBuf::from(inside(stage, "printf %s $PWD").await);
+    let entry = stage
+        .on_disk("app", &inside(stage, "printf %s ${PWD%/*}").await)
+        .await;
     stage.ok("agent pause app --wait").await;
+    let is_cached = async || !entry.join("owner").exists();
     stage
         .cluster
-        .eventually("the directory is deleted", async || !directory.exists())
+        .eventually("the directory is released", is_cached)
         .await;
+    fs::remove_dir_all(entry).unwrap();
 }
 
 /// The blob files of one manager that contain `text`.
@@ -85,7 +89,8 @@ async fn a_start_without_the_last_directory_is_reported_and_a_restart_is_not() {
     assert_eq!(stage.running("app").await.replicas[0].went_back, None);
 
     // Without its marker, the runner neither saves nor reuses the directory.
-    fs::remove_file(inside(&stage, "printf %s $PWD.json").await).unwrap();
+    let marker = inside(&stage, "printf %s $PWD.json").await;
+    fs::remove_file(stage.on_disk("app", &marker).await).unwrap();
     stage.ok("agent restart app --wait").await;
     assert_eq!(inside(&stage, "cat notes").await, "friday");
     let words = stage.running("app").await.replicas[0]

@@ -36,7 +36,7 @@ async fn empty(stage: &Stage, names: &str) {
         let listed = stage.ok("agent files shop").await;
         names
             .split(' ')
-            .all(|name| listed.contains(&format!("code/{name} ")))
+            .all(|name| listed.contains(&format!("./{name} ")))
     };
     stage.cluster.eventually("the files are saved", is_saved).await;
 }

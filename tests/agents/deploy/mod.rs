@@ -10,6 +10,7 @@ mod namespaces;
 mod overrides;
 mod platforms;
 mod release;
+mod same_place;
 mod second_deploy;
 
 use std::{

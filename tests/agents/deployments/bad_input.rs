@@ -51,8 +51,8 @@ async fn bad_specs_are_refused_and_bad_agents_hurt_only_themselves() {
     let agents = stage.client.agents(&Default::default()).await.unwrap();
     assert_eq!(agents.items.len(), 1, "{agents:?}");
     // Neither processes nor directories are left, and the neighbour has the only keeper.
-    let left = "echo $(pidof sleep) $(pidof exe | wc -w) $(ls /data/agents | grep -vc replicas) $(ls /data/agents/replicas | wc -l)";
-    stage.shows("a", left, "1 1 1").await;
+    let left = "echo $(pidof sleep) $(pidof exe | wc -w) $(ls /data/agents | grep -c ^p-) $(ls /data/agents/tmp | wc -l) $(ls /data/agents/replicas | wc -l)";
+    stage.shows("a", left, "1 1 1 1").await;
 }
 
 fn show_heartbeats(printed: &str) {

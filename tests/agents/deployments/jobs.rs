@@ -82,7 +82,7 @@ async fn an_agent_finds_its_containers_environment_and_nothing_of_its_runner() {
     let said = stage
         .ok(&format!("agent run --rm --env MODE=ours -- {script}"))
         .await;
-    assert_eq!(said, "theirs ours /etc 1 0022\n0\n1\n2\n");
+    assert_eq!(said, "theirs ours /etc 1 0077\n0\n1\n2\n");
     let privileges = stage
         .ok("agent run --rm -- grep NoNewPrivs /proc/self/status")
         .await;

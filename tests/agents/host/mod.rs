@@ -3,6 +3,7 @@
 mod memory;
 mod names;
 mod pulls;
+mod same_place;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};

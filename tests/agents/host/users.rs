@@ -62,7 +62,7 @@ async fn a_user_on_a_machine_is_registered_with_systemd() {
             "agent run --rm -- ! grep $USER /etc/passwd && {LOOK_UP}"
         ))
         .await;
-    let record = format!("/run/userdb/agent-{}.user", id.trim());
+    let record = format!("/run/userdb/{}.user", id.trim());
     stage
         .cluster
         .eventually("the user is removed", async || !fs::exists(&record).unwrap())

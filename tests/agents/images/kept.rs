@@ -67,6 +67,14 @@ CMD ["sh", "-c", "echo $WORD >> orders.json; mkdir -p uploads/$WORD; exec sleep 
         fixture.has_saved(name, &expected["code two\n".len()..]).await;
     };
     has_started("").await;
+    // The engine has created the directory for a runner that is not root.
+    fixture
+        .has(
+            name,
+            "echo ${QUORATE_WORK_DIR%/replicas/*}",
+            "/var/lib/quorate/runner/agents\n",
+        )
+        .await;
     let save = stage.fed(&format!("agent checkpoint get {name}"), b"").await;
     assert!(!String::from_utf8_lossy(&save.stdout).contains("code two"));
 

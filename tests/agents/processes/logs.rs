@@ -99,8 +99,8 @@ async fn logs_are_chosen_and_a_flood_fills_nothing() {
         .await;
 
     let flood = "yes $(seq -s '' 300) | head -c";
-    let slowed = stage.ok(&format!("agent run --rm -- {flood} 4000000")).await;
-    assert_eq!(slowed.len(), 4_000_000);
+    let slowed = stage.ok(&format!("agent run --rm -- {flood} 19000000")).await;
+    assert_eq!(slowed.len(), 19_000_000);
     assert_eq!(
         stage.ok("agent logs two --since 1s").await,
         "",

@@ -18,11 +18,11 @@ async fn a_filter_may_finish_after_the_script_has_exited() {
 #[ignore = "make test-system: needs Docker"]
 async fn a_slow_reader_gets_more_output_than_the_log_keeps() {
     let stage = Stage::with(&["a"]).await;
-    let line = "agent run --rm -- yes $(seq -s '' 3000) | head -c 20000000; touch /tmp/done";
+    let line = "agent run --rm -- yes $(seq -s '' 3000) | head -c 38000000; touch /tmp/done";
     let run = stage.command(line).spawn().unwrap();
     stage.shows("a", "sleep 1; ls /tmp", "done").await;
     let output = timeout(PATIENCE, run.wait_with_output()).await.unwrap().unwrap();
-    assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 20_000_000));
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 38_000_000));
 }
 
 #[tokio::test(flavor = "multi_thread")]

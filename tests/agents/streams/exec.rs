@@ -48,7 +48,9 @@ async fn a_command_runs_as_its_agent_from_any_manager_and_ends_with_its_client()
             .await,
         "me me\n"
     );
-    let own = stage.ok("agent run --rm -- echo $USER agent-$(id -u)").await;
+    let own = stage
+        .ok("agent run --rm -- echo $USER agent-${QUORATE_AGENT_ID#a-}-1")
+        .await;
     assert!(
         own.trim()
             .split_once(' ')

@@ -298,7 +298,8 @@ class Agents(ActionTest):
         page = self.open("/agents/diary", role="operator")
         directory = self.cluster.cli("agent", "exec", "diary", "--", "printenv", "QUORATE_STATE_DIR").strip()
         # Without its marker, the runner neither saves nor reuses the directory.
-        Path(directory).with_suffix(".json").unlink()
+        (marker,) = self.cluster.directory.glob(f"runner-*/agents/replicas/{Path(directory).parent.name}/state.json")
+        marker.unlink()
         self.cluster.cli("agent", "restart", "diary")
         expect(page.locator(".notice").get_by_text("replica 1 went back to its save of")).to_be_visible()
 

@@ -66,12 +66,14 @@ fn built_for_macos<'a>(dir: &Path, listing: &'a files::Listing) -> Option<&'a Pa
 pub(crate) async fn pack_project(
     project: Project,
     with_launcher: bool,
+    has_release: bool,
     stored: Option<Vec<BundleId>>,
 ) -> Result<(Code, Option<String>), CliError> {
     blocking(move || {
         let dir = project.code_dir()?;
         let parts = PartCache {
             is_stored: &|blob| stored.iter().flatten().any(|id| id.0 == blob.id),
+            with_files: !has_release,
             began: SystemTime::now(),
         };
         let parts = stored.is_some().then_some(&parts);

@@ -144,7 +144,7 @@ fn try_pack_code(
     let mut parts = Vec::new();
     let mut in_parts = Vec::new();
     if let Some(cache) = cache {
-        for (path, mut entries) in parts::take(dir, &mut listing.entries) {
+        for (path, mut entries) in parts::take(dir, &mut listing.entries, cache.with_files) {
             let known = cache.find(dir, &entries);
             let mut archive = None;
             if known.is_none() {

@@ -14,7 +14,7 @@ use std::{
 
 use super::pack::{Archive, cache_dir};
 use crate::{
-    model::{Blob, MAX_CODE_PARTS, MAX_PART_PATH, digest::Digest, save::SQLITE_HEADER},
+    model::{Blob, MAX_CODE_PARTS, MAX_PART_PATH, digest::Digest, save::SQLITE_HEADER, text::is_plain},
     project::directory::files::{Entry, Kind, Listing},
 };
 
@@ -43,7 +43,7 @@ pub(crate) fn may_have_any(listing: &Listing) -> bool {
 }
 
 /// Takes the largest such entries out of a listing, each with its contents.
-pub(super) fn take(dir: &Path, entries: &mut Vec<Entry>) -> BTreeMap<String, Vec<Entry>> {
+pub(super) fn take(dir: &Path, entries: &mut Vec<Entry>, with_files: bool) -> BTreeMap<String, Vec<Entry>> {
     let mut sizes = BTreeMap::<&Path, u64>::new();
     for entry in entries.iter() {
         let packages = entry
@@ -56,13 +56,15 @@ pub(super) fn take(dir: &Path, entries: &mut Vec<Entry>) -> BTreeMap<String, Vec
             (Some(root), kind) if root != entry.path || *kind == Kind::Directory => {
                 *sizes.entry(root).or_default() += entry.bytes() + 4096;
             }
-            (None, _) if entry.bytes() >= LARGE_BYTES && !is_database(&dir.join(&entry.path)) => {
+            (None, _)
+                if with_files && entry.bytes() >= LARGE_BYTES && !is_database(&dir.join(&entry.path)) =>
+            {
                 sizes.insert(&entry.path, entry.bytes());
             }
             _ => {}
         }
     }
-    let is_valid = |path: &&str| path.len() <= MAX_PART_PATH && !path.contains(char::is_control);
+    let is_valid = |path: &&str| path.len() <= MAX_PART_PATH && is_plain(path);
     let named = sizes
         .into_iter()
         .filter_map(|(path, size)| Some((Reverse(size), path.to_str().filter(is_valid)?.to_owned())));
@@ -100,6 +102,8 @@ fn is_database(path: &Path) -> bool {
 pub(crate) struct PartCache<'a> {
     /// Whether the cluster has a bundle.
     pub is_stored: &'a dyn Fn(Blob) -> bool,
+    /// Whether large files are parts too. A release command may delete one, which only the code's own bundle can express.
+    pub with_files: bool,
     /// A time before the files were listed.
     pub began: SystemTime,
 }

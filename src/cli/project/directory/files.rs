@@ -38,7 +38,8 @@ const MAX_DEPTH: usize = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Stamp {
     pub bytes: u64,
-    /// Unlike the modification time, no program can set it.
+    modified: (i64, i64),
+    /// Unlike the modification time, no program can set it. But some shared folders do not update it.
     changed: (i64, i64),
     inode: u64,
     mode: u32,
@@ -48,6 +49,7 @@ impl Stamp {
     pub fn of(metadata: &Metadata) -> Self {
         Self {
             bytes: metadata.len(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
             changed: (metadata.ctime(), metadata.ctime_nsec()),
             inode: metadata.ino(),
             mode: metadata.mode(),
@@ -55,7 +57,8 @@ impl Stamp {
     }
 
     pub fn changed(self) -> SystemTime {
-        UNIX_EPOCH + Duration::new(self.changed.0.unsigned_abs(), self.changed.1 as u32)
+        let (seconds, nanos) = self.changed.max(self.modified);
+        UNIX_EPOCH + Duration::new(seconds.clamp(0, u32::MAX.into()) as u64, nanos as u32)
     }
 }
 

@@ -16,9 +16,13 @@ def _is_in_own_environment() -> bool:
 
 
 def _set_prefix(here: str) -> None:
-    # Packages look for their data below the prefix. An interpreter in a virtual environment has one already.
-    if sys.prefix == sys.base_prefix:
-        sys.prefix = sys.exec_prefix = os.path.normpath(os.path.join(here, "..", "..", ".."))
+    """Packages look for their data below the prefix, which is right already in the environment that a runner makes of the bundle."""
+    bundle = os.path.normpath(os.path.join(here, "..", "..", ".."))
+    if os.path.realpath(os.path.join(sys.prefix, "lib")) == os.path.join(bundle, "lib"):
+        return
+    # The packages of an image's own environment may have data too.
+    if sys.prefix == sys.base_prefix or any(os.path.isdir(os.path.join(bundle, name)) for name in ("share", "etc")):
+        sys.prefix = sys.exec_prefix = bundle
 
 
 def _add_paths(here: str) -> None:

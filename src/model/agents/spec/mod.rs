@@ -324,11 +324,8 @@ impl AgentSpec {
         if !self.motto.is_none() {
             return crate::cluster::next::SINCE;
         }
-        if self.conflict_choices().next().is_some()
+        if self.mentions_files_of_v5()
             || self.last_deploy.is_some()
-            || self.mentions_kept_image()
-            || self.has_code_parts()
-            || self.files.iter().any(|files| files.home.is_some())
             || self.trust_prefix.is_some()
             || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())
         {

@@ -350,7 +350,7 @@ impl Directory {
             if store.has_other_unsaved(&entry) {
                 return Err(io::Error::other("they have unsaved changes of another replica"));
             }
-            store.evict_all(|_| true);
+            store.invalidate_others(&entry)?;
             step(&ImageLayout {
                 entry: &entry,
                 originals: &store.originals(),

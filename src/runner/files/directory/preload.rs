@@ -8,7 +8,7 @@ use super::{Directory, flush_entry};
 use crate::{
     agents::{lifecycle::ProcessEnd, placement::DesiredPlacement},
     blocking,
-    files::restore::not_restored,
+    files::restore::{REPLACED, not_restored},
     isolation::account::Account,
     model::AgentState,
 };
@@ -48,12 +48,18 @@ impl Directory {
         self.claim(order).await.map_err(ProcessEnd::not_started)?;
         self.assignment
             .report_step(order, AgentState::Starting, "copying its files".into());
+        // The managers undo a move whose target is not ready within the deadline.
+        let deadline = Duration::from_secs(order.spec.update.unwrap_or_default().deadline_seconds.into());
+        self.restorer
+            .preload_ends
+            .get_or_init(|| Instant::now() + deadline / 2);
         let mut copies = 0;
         for _ in 0..MAX_ATTEMPTS {
             let Some(save) = latest() else { break };
             let began = Instant::now();
             match self.restorer.preload(order, &entry, save, owner).await {
-                Err(ProcessEnd::Itself { .. }) if latest() != Some(save) => continue,
+                Err(ProcessEnd::Itself { words, .. }) if words.ends_with(REPLACED) => continue,
+                Err(ProcessEnd::Ordered) if self.assignment.orders.borrow().continues(order) => break,
                 copied => copied?,
             }
             if self.status.keeps_through_reboots() {

@@ -39,11 +39,12 @@ pub(crate) fn timestamps(modified: Duration) -> Timestamps {
 
 /// The attributes in the `user` namespace, sorted by name.
 pub(crate) fn attributes(file: &File) -> io::Result<Attributes> {
-    // Most files have none, and need no buffer.
-    match flistxattr(file, &mut [0_u8; 0]) {
+    // Most files have none, and need no large buffers.
+    match flistxattr(file, &mut [0_u8; 1]) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
-        listed => listed?,
-    };
+        Ok(_) | Err(Errno::RANGE) => {}
+        Err(error) => return Err(error.into()),
+    }
     let mut names = Vec::with_capacity(MAX_BYTES);
     flistxattr(file, rustix::buffer::spare_capacity(&mut names))?;
     let mut all = Vec::new();

@@ -160,6 +160,10 @@ impl ImageDir {
         }
     }
 
+    pub(crate) fn forget_all(dir: &Path) -> io::Result<()> {
+        crate::files::disk::ignore_absent(fs::remove_file(dir.join(LIST)))
+    }
+
     pub(crate) fn write_all(all: &[Self], dir: &Path) -> io::Result<()> {
         Dir::open(dir)?.write(LIST, &postcard::to_stdvec(all).map_err(io::Error::other)?)
     }

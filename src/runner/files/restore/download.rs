@@ -101,7 +101,7 @@ impl Read for Parts {
             let next = self
                 .receiver
                 .blocking_recv()
-                .ok_or_else(|| io::Error::other("the save was replaced, or the replica was stopped"))?;
+                .ok_or_else(|| io::Error::other(super::REPLACED))?;
             self.current = Cursor::new(next);
         }
         self.current.read(buffer)

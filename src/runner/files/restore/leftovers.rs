@@ -11,7 +11,12 @@ use crate::{
     files::{
         cut::scan::MAX_DEPTH,
         disk::{dir::Dir, nofollow},
-        kept::{SAVED_FILES, index::Original, scope::Scope, volumes::ignore_denied},
+        kept::{
+            SAVED_FILES,
+            index::{self, Original},
+            scope::Scope,
+            volumes::ignore_denied,
+        },
     },
     save_format::{Entry, Tree},
 };
@@ -39,7 +44,7 @@ fn remove_below(dir: &Dir, path: &Path, scope: &Scope, tree: &Tree) -> io::Resul
         {
             continue;
         }
-        let stays = is_top || saved.is_some() || original.is_some();
+        let stays = is_top || index::is_saved_at(&path) || saved.is_some() || original.is_some();
         let at = dir.at(&name);
         let remove = || {
             if dir.kind(&name)? != Some(FileType::Directory) {

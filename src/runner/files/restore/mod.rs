@@ -14,8 +14,10 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
+
+use tokio::time::{Instant, sleep_until};
 
 use self::{
     download::{Downloader, Parts},
@@ -23,7 +25,11 @@ use self::{
     write::Writer,
 };
 use crate::{
-    agents::{assignment::Assignment, lifecycle::ProcessEnd, placement::DesiredPlacement},
+    agents::{
+        assignment::Assignment,
+        lifecycle::ProcessEnd,
+        placement::{DesiredPlacement, TargetState},
+    },
     archive::{self, ArchiveError, Kind},
     blocking,
     files::{
@@ -37,6 +43,9 @@ use crate::{
     model::{Checkpoint, error_chain},
     save_format::Tree,
 };
+
+/// Why a restore fails if a later save has replaced its own.
+pub(crate) const REPLACED: &str = "the save was replaced";
 
 /// Replaces the directory in `entry` with the content of an archive. Blocks.
 fn replace(store: &StateStore, entry: &Path, from: impl Read, owner: Option<Account>) -> io::Result<()> {
@@ -55,6 +64,8 @@ pub(crate) struct Restorer {
     pub status: Arc<SaveStatus>,
     /// The save that the directory has in full, and its owner, if no process has had it since.
     pub written: Mutex<Option<(Arc<Tree>, Option<Account>)>>,
+    /// When a move stops waiting for its copy.
+    pub preload_ends: OnceLock<Instant>,
 }
 
 impl Restorer {
@@ -191,6 +202,18 @@ impl Restorer {
         Ok(tree)
     }
 
+    /// Waits until a download must end. That of a move's target is resumed after the cutover.
+    async fn interrupted(&self, order: &DesiredPlacement) {
+        let end = self
+            .preload_ends
+            .get()
+            .filter(|_| order.want == TargetState::Prepare);
+        tokio::select! {
+            () = self.assignment.dismissed(order) => {}
+            Some(()) = futures::future::OptionFuture::from(end.map(|end| sleep_until(*end))) => {}
+        }
+    }
+
     fn downloader<'a>(&'a self, order: &'a DesiredPlacement, save: Checkpoint) -> Downloader<'a> {
         Downloader {
             assignment: &self.assignment,
@@ -210,9 +233,9 @@ impl Restorer {
         let downloader = self.downloader(order, save);
         let opened = tokio::select! {
             opened = downloader.open(bytes) => opened,
-            () = self.assignment.dismissed(order) => return Err(ProcessEnd::Ordered),
+            () = self.interrupted(order) => return Err(ProcessEnd::Ordered),
         };
-        let replaced = || not_restored(Some(save), &io::Error::other("the save was replaced"));
+        let replaced = || not_restored(Some(save), &io::Error::other(REPLACED));
         let (remote, tree) = opened.ok_or_else(replaced)?;
         Ok((remote, Arc::new(tree)))
     }
@@ -232,7 +255,7 @@ impl Restorer {
         let downloading = async {
             tokio::select! {
                 () = downloader.download(remote, &plan, sender) => Ok(()),
-                () = self.assignment.dismissed(order) => Err(ProcessEnd::Ordered),
+                () = self.interrupted(order) => Err(ProcessEnd::Ordered),
             }
         };
         let shared = plan.clone();

@@ -1,7 +1,8 @@
 //! Where a container keeps state directories. They belong to replicas, so they keep their paths and outlast placements.
 //!
 //! ```text
-//! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json; and `owner`, tmp/ and venv/ while a placement uses it
+//! DATA/agents/replicas/AGENT-ORDINAL/     state/, files/, state.json; and `owner` and venv/ while a placement uses it
+//! DATA/agents/tmp/HASH/                   its `$TMPDIR` for that time
 //! DATA/agents/set-aside/NAME-ORDINAL.N/   the same for an unsaved directory that its replica no longer uses
 //! DATA/agents/evicted/                    cached directories that are being deleted
 //! DATA/agents/originals/                  the image's files, in a container that one replica has to itself
@@ -25,10 +26,17 @@ use self::marker::Marker;
 use crate::{
     agents::{dirs::passable, removal},
     files::{
-        disk::{DIR, dir::Dir, entries, flush::sync_dir, ignore_absent},
-        kept::{COMPLETE, FILES, SAVED_FILES, written::has_own_files},
+        disk::{
+            DIR,
+            dir::{Dir, allow},
+            entries,
+            flush::sync_dir,
+            ignore_absent,
+        },
+        kept::{COMPLETE, FILES, SAVED_FILES, image::ImageDir, written::has_own_files},
     },
     model::{DirectoryStatus, ReplicaId},
+    save_format::block_id,
 };
 
 /// The file that `QUORATE_CHECKPOINT` names, in a placement's home.
@@ -97,6 +105,20 @@ impl StateStore {
     /// The directory with a replica's code and home, if it keeps them.
     pub(crate) fn files(&self, replica: ReplicaId) -> PathBuf {
         self.entry(replica).join(FILES)
+    }
+
+    /// A replica's `$TMPDIR`. It has a short path, because programs create sockets in it, whose paths may have only 107 bytes.
+    pub(crate) fn tmp(&self, entry: &Path) -> PathBuf {
+        let hash = block_id(file_name(entry).as_bytes());
+        let name = String::from_iter(hash[..6].iter().map(|byte| format!("{byte:02x}")));
+        self.replicas.with_file_name(TMP).join(name)
+    }
+
+    /// Makes all other replicas restore their saves, because the files that they share with `entry` are about to change.
+    pub(crate) fn invalidate_others(&self, entry: &Path) -> io::Result<()> {
+        self.evict_all(|_| true);
+        let mut others = entries(&self.replicas).filter(|other| other != entry);
+        others.try_for_each(|other| ignore_absent(fs::remove_file(other.join(marker::FILE))))
     }
 
     /// The directory with the image's version of the files that a replica may change.
@@ -181,6 +203,7 @@ impl StateStore {
     fn unmark(&self, entry: &Path) -> io::Result<()> {
         self.set_aside(entry)?;
         ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
+        ImageDir::forget_all(entry)?;
         // After a power cut, the marker must not describe a directory that is partly changed.
         sync_dir(entry)
     }
@@ -221,15 +244,12 @@ impl StateStore {
         if fs::read_to_string(entry.join(OWNER)).ok() != Some(file_name(home)) {
             return Ok(());
         }
+        ignore_absent(allow(&self.tmp(&entry), 0o700))?;
+        ignore_absent(fs::rename(self.tmp(&entry), home.join("released-tmp")))?;
         if Marker::read(&entry).is_some_and(|marker| marker.dirty || marker.last_save.is_some()) {
             // Its user may be one that other agents have too.
             close(&entry)?;
-            for name in [TMP, VENV] {
-                ignore_absent(fs::rename(
-                    entry.join(name),
-                    home.join(format!("released-{name}")),
-                ))?;
-            }
+            ignore_absent(fs::rename(entry.join(VENV), home.join("released-venv")))?;
             fs::remove_file(entry.join(OWNER))
         } else {
             fs::rename(&entry, home.join("released"))?;
@@ -263,7 +283,10 @@ impl StateStore {
 }
 
 fn unused_marker(entry: &Path) -> Option<Marker> {
-    Marker::read(entry).filter(|_| !entry.join(OWNER).exists())
+    if entry.join(OWNER).exists() {
+        return None;
+    }
+    Marker::read(entry)
 }
 
 fn close(entry: &Path) -> io::Result<()> {

@@ -8,8 +8,6 @@ use std::{
     },
 };
 
-use rustix::fs::{XattrFlags, lsetxattr};
-
 use super::*;
 use crate::files::{kept::scope::Scope, restore::leftovers};
 
@@ -34,28 +32,26 @@ fn a_directorys_time_starts_no_save_but_joins_the_next_one() {
 }
 
 #[test]
-fn a_tar_archive_keeps_attributes_and_special_bits() {
+fn a_tar_archive_keeps_special_bits_and_the_times_of_directories() {
     let mut replica = Replica::new();
     let long = format!("dir/{}", "n".repeat(120));
     fs::create_dir(replica.path("dir")).unwrap();
     fs::write(replica.path(&long), "content").unwrap();
     for (name, mode) in [("dir", 0o3770), (&long, 0o4750)] {
-        lsetxattr(
-            replica.path(name),
-            "user.type",
-            b"image/png\0\xff=",
-            XattrFlags::empty(),
-        )
-        .unwrap();
         fs::set_permissions(replica.path(name), Permissions::from_mode(mode)).unwrap();
     }
     // A tar archive has whole seconds.
-    File::open(replica.path(&long))
-        .unwrap()
-        .set_modified(std::time::UNIX_EPOCH)
-        .unwrap();
+    for (name, seconds) in [("dir", 5), (&long, 9)] {
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        File::open(replica.path(name))
+            .unwrap()
+            .set_modified(time)
+            .unwrap();
+    }
     replica.save();
-    assert_eq!(contents(&replica.export()), contents(&replica.path("")));
+    let exported = replica.export();
+    assert_eq!(contents(&exported), contents(&replica.path("")));
+    assert_eq!(directory_times(&exported), directory_times(&replica.path("")));
 }
 
 #[test]

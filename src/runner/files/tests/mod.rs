@@ -4,6 +4,7 @@ mod cuts;
 mod image;
 mod kept;
 mod metadata_of_saves;
+mod overlayfs;
 mod property;
 
 use std::{
@@ -29,7 +30,6 @@ use crate::{
     files::{
         changes::watch::Watcher,
         cut::{Cut, Tracker},
-        disk::metadata,
         restore::{plan::Plan, write::Writer},
     },
     model::{
@@ -250,10 +250,12 @@ fn contents(root: &Path) -> BTreeMap<PathBuf, String> {
             false => fs::read_link(&at).unwrap_or_default().into_os_string().into_vec(),
         };
         let time = Some(found.modified().unwrap()).filter(|_| !found.is_dir());
-        let file = Some(&at)
-            .filter(|_| !found.is_symlink())
-            .map(|at| fs::File::open(at).unwrap());
-        let attributes = file.map(|file| metadata::attributes(&file).unwrap());
+        let attributes = ["user.0", "user.1"].map(|name| {
+            let mut value = [0; 1024];
+            rustix::fs::lgetxattr(&at, name, &mut value)
+                .ok()
+                .map(|size| value[..size].to_vec())
+        });
         let first = found
             .is_file()
             .then(|| names.entry(found.ino()).or_insert(path.clone()));

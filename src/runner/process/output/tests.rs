@@ -84,7 +84,7 @@ fn output_comes_back_byte_for_byte_and_passes_for_no_note() {
 #[test]
 fn what_is_dropped_is_counted_to_the_byte() {
     let dir = tempfile::tempdir().unwrap();
-    let printed = format!("{}\n", "x".repeat(999)).repeat(7_000);
+    let printed = format!("{}\n", "x".repeat(999)).repeat(30_000);
     let (mut kept, mut dropped) = (0, 0);
     for line in captured(dir.path(), OutputPolicy::Drop, printed.as_bytes()) {
         match (

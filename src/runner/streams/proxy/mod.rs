@@ -4,6 +4,7 @@
 //! only while its process is active in the epoch (fencing token) that the manager specifies. If its agent is exclusive (must never
 //! run twice at once), the runner must also hold a lease: a time-limited permission that acknowledged heartbeats renew.
 
+mod caller;
 mod dial;
 mod owner;
 
@@ -27,8 +28,8 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken};
 
-use self::dial::to_port;
 pub(crate) use self::dial::{Socket, to_loopback};
+use self::{caller::WhileCalled, dial::to_port};
 use crate::{
     agents::{
         activity::{ActivityMeter, InFlight},
@@ -235,7 +236,7 @@ impl Default for Proxy {
 struct Connected {
     socket: Either<Socket, Held<Socket>>,
     lease: Option<Lease>,
-    _place: Option<(OwnedSemaphorePermit, InFlight)>,
+    place: Option<(OwnedSemaphorePermit, InFlight)>,
 }
 
 impl Proxy {
@@ -257,12 +258,7 @@ impl Proxy {
     ) -> Result<(), WireError> {
         let connected = self.connect(target, via).await;
         wire::write_frame(&mut stream, &connected.as_ref().map(drop), MAX_PROXY_FRAME_BYTES).await?;
-        let Ok(Connected {
-            socket,
-            lease,
-            _place,
-        }) = connected
-        else {
+        let Ok(Connected { socket, lease, place }) = connected else {
             return Ok(stream.shutdown().await?);
         };
         let over = CancellationToken::new();
@@ -283,9 +279,14 @@ impl Proxy {
         let abandoned = stream.abandoned();
         let carried = async {
             if via != Via::Gateway {
+                let _place = place;
                 return crate::http::splice(stream, target).await;
             }
             stream.set_idle_limit(GATEWAY_IDLE);
+            let target = WhileCalled {
+                socket: target,
+                call: place,
+            };
             splice_for_gateway(stream, target).await
         };
         tokio::select! {
@@ -303,7 +304,7 @@ impl Proxy {
                     // A port of the container belongs to no agent, so it has no gate.
                     socket: Either::Left(Either::Left(to_port(port).await?)),
                     lease: None,
-                    _place: None,
+                    place: None,
                 });
             }
             ProxyTarget::Agent {
@@ -336,7 +337,7 @@ impl Proxy {
         Ok(Connected {
             socket: endpoint.gate.hold(socket),
             lease: endpoint.lease.clone(),
-            _place: Some((place, call)),
+            place: Some((place, call)),
         })
     }
 }

@@ -188,6 +188,11 @@ fn foreign_values() -> Vec<(&'static str, Value, &'static str)> {
             unknown,
         ),
         (
+            "bundles.parts",
+            json!({"bundles": {"code": own, "writable": true, "parts": {"a": foreign}}}),
+            unknown,
+        ),
+        (
             "image",
             upload("bank-web", Some(format!("sha256:{own}")), own_upload()),
             "`image`",
