@@ -118,7 +118,12 @@ fn link_in(dir: &Path) -> io::Result<Option<PathBuf>> {
     for entry in entries {
         let entry = entry?;
         let kind = entry.file_type()?;
-        if kind.is_symlink() {
+        // A runner has moved its agents' files to their standard path, and left this link.
+        let is_own = || {
+            entry.file_name() == AGENTS_DIR
+                && fs::read_link(entry.path()).is_ok_and(|to| to == Path::new(quorate_model::KEPT_FILES_ROOT))
+        };
+        if kind.is_symlink() && !is_own() {
             return Ok(Some(entry.path()));
         }
         if kind.is_dir()

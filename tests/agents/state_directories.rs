@@ -166,9 +166,11 @@ async fn a_directory_that_cannot_be_saved_outlasts_a_move_and_an_update() {
         fs::read(directory(&stage).await.join("notes")).unwrap(),
         b"friday"
     );
+    stage.ok("agent rm app --yes").await;
+    let is_deleted = async || !path.exists();
     stage
         .cluster
-        .eventually("the old copy is deleted", async || !path.exists())
+        .eventually("the old copy is deleted", is_deleted)
         .await;
 }
 

@@ -32,8 +32,8 @@ use crate::{
         websocket::{self, WebSocket},
     },
     model::{
-        Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, Placement,
-        PlacementId, StreamService, TerminalSize,
+        Agent, Container, ContainerId, ExecInput, ExecOutput, MAX_STREAM_FRAME_BYTES, Name, PlacementId,
+        StreamService, TerminalSize,
     },
     openapi::parameters::OfReplica,
     request::{
@@ -61,7 +61,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// Run a command alongside a replica
 ///
-/// The command runs as the replica's user and in its environment. If the replica has crashed or finished, it runs in its kept files,
+/// The command runs as the replica's user and in its environment. If a service's replica has crashed, it runs in its kept files,
 /// which are then saved. This endpoint is a WebSocket.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/exec", tag = "agents",
     operation_id = "agents.exec", security(("token" = ["operator"])),
@@ -81,10 +81,10 @@ pub(super) async fn in_agent(State(app): State<App>, request: Request) -> Result
     let replica = replica_named(&view, &name, &params)?;
     let agent = resource::named::<Agent>(&view, &name)?;
     let object = format!("{}/{}", agent.spec.name, replica.id.ordinal);
-    // The runner of a replica that has crashed or finished still has its files.
-    let has_files =
-        |placement: &Placement| view.state.spec_of(placement).is_some_and(|spec| spec.has_saves());
-    let Some(placement) = replica.active.filter(|one| !one.is_terminal() || has_files(one)) else {
+    let Some(placement) = replica
+        .active
+        .filter(|one| !one.is_terminal() || view.state.is_repairable(one))
+    else {
         return Err(Problem::new(
             Code::Busy,
             format!("`{object}` has no process: {}", replica.reason),

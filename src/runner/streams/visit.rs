@@ -83,7 +83,11 @@ impl Actor {
     pub(crate) async fn idle(&self, order: &DesiredPlacement, pause: Option<Duration>) -> bool {
         let visits = &self.context.facilities.visits;
         let (sender, mut requests) = mpsc::channel(1);
-        if order.want == TargetState::Run && order.spec.has_saves() {
+        // The managers order the placement of a crashed service to stop, and keep it until its replica is placed again.
+        if matches!(order.want, TargetState::Run | TargetState::Stop)
+            && order.epoch != 0
+            && order.spec.has_saves()
+        {
             visits.lock().insert(self.id, sender);
         }
         let mut paused = pin!(OptionFuture::from(pause.map(sleep)).fuse());

@@ -52,6 +52,17 @@ impl State {
         self.close_run(known.replica.agent);
     }
 
+    /// Whether a placement is that of a crashed service, in whose files `agent exec` can run a command.
+    pub fn is_repairable(&self, placement: &Placement) -> bool {
+        let container = self.containers.get(&placement.container);
+        matches!(placement.state, AgentState::Failed | AgentState::CrashLoop)
+            && placement.role == PlacementRole::Active
+            && self
+                .spec_of(placement)
+                .is_some_and(|spec| spec.has_saves() && !spec.is_job())
+            && container.is_some_and(|one| one.capabilities.is_0_5_or_later())
+    }
+
     /// Records when a replica was restarted. Returns the replica if the report shows that it fails repeatedly, or for good.
     pub(crate) fn note_restarts(&mut self, known: &Placement, seen: &Placement) -> Option<ReplicaId> {
         if !self.is_v3() || seen.role != PlacementRole::Active || !self.shall_run(known) {

@@ -45,8 +45,8 @@ async fn add_machine(stage: &Stage, name: &str) -> Runner {
 async fn a_program_sees_the_same_after_each_kind_of_move() {
     require_root();
     let mut stage = Stage::with(&["a"]).await;
-    deploy(&stage, "app").await;
-    let first = sh(&stage, "app", DESCRIBE).await;
+    deploy(&stage, "site").await;
+    let first = sh(&stage, "site", DESCRIBE).await;
     assert!(
         first.contains("/var/lib/quorate/runner/agents/replicas/") && first.contains("data/b 4750 2 2001"),
         "{first}"
@@ -55,21 +55,24 @@ async fn a_program_sees_the_same_after_each_kind_of_move() {
     let _machine = add_machine(&stage, "machine").await;
     // The second move returns to a cached copy.
     for change in [
-        "restart app --wait",
-        "migrate app --to machine",
-        "migrate app --to a",
-        "update app --env A=1 --wait",
-        "migrate app --to b",
+        "restart site --wait",
+        "migrate site --to machine",
+        "migrate site --to a",
+        "update site --env A=1 --wait",
+        "migrate site --to b",
     ] {
         stage.ok(&format!("agent {change}")).await;
-        assert_eq!(sh(&stage, "app", DESCRIBE).await, first, "after {change}");
+        assert_eq!(sh(&stage, "site", DESCRIBE).await, first, "after {change}");
     }
-    let epoch = stage.running("app").await.replicas[0].epoch;
+    // Its runner finds the link that it has left in its data directory.
+    docker(&["restart", &stage.on_engine("a")]).unwrap();
+    stage.cluster.ready("a").await;
+    let epoch = stage.running("site").await.replicas[0].epoch;
     docker(&["rm", "--force", &stage.on_engine("b")]).unwrap();
-    stage.until("app", |agent| agent.replicas[0].epoch > epoch).await;
-    stage.running("app").await;
+    stage.until("site", |agent| agent.replicas[0].epoch > epoch).await;
+    stage.running("site").await;
     assert_eq!(
-        sh(&stage, "app", DESCRIBE).await,
+        sh(&stage, "site", DESCRIBE).await,
         first,
         "after the loss of its container"
     );
@@ -105,19 +108,19 @@ async fn a_neighbour_reads_neither_temporary_files_nor_code() {
     let _machine = add_machine(&stage, "a").await;
     let shared = tempfile::tempdir().unwrap();
     fs::set_permissions(shared.path(), fs::Permissions::from_mode(0o1777)).unwrap();
-    deploy(&stage, "app").await;
+    deploy(&stage, "site").await;
     stage.deploy("neighbour", "exec sleep 1000", json!({})).await;
     stage.running("neighbour").await;
-    let bundle = stage.running("app").await.spec.bundles.as_ref().unwrap().code;
+    let bundle = stage.running("site").await.spec.bundles.as_ref().unwrap().code;
     let files = format!("$TMPDIR/x {}/x", shared.path().display());
     let list = format!(
         "echo 1 | tee {files} >/dev/null; ls {files} /var/lib/quorate/runner/agents/bundles/{bundle}/run.sh"
     );
-    let paths = sh(&stage, "app", &list).await;
+    let paths = sh(&stage, "site", &list).await;
     let readable = format!(
         "for path in {}; do cat $path >/dev/null 2>&1 && echo $path; done; true",
         paths.replace('\n', " ")
     );
-    assert_eq!(sh(&stage, "app", &readable).await.lines().count(), 3);
+    assert_eq!(sh(&stage, "site", &readable).await.lines().count(), 3);
     assert_eq!(sh(&stage, "neighbour", &readable).await, "");
 }

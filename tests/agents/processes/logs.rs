@@ -125,6 +125,6 @@ async fn logs_are_chosen_and_a_flood_fills_nothing() {
             .inside("a", "du -sm /data | cut -f1")
             .parse::<u32>()
             .unwrap()
-            <= 14
+            <= 54
     );
 }

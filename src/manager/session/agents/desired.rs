@@ -14,7 +14,8 @@ pub(super) fn assignments(state: &State, placements: &[&Placement]) -> Vec<Assig
         .filter_map(|placement| placement.displaced)
         .min();
     let placements = placements.iter().filter_map(|placement| {
-        let run = state.shall_run(placement);
+        // Its runner keeps the files of a crashed service at hand, and starts no process.
+        let run = state.shall_run(placement) && !state.is_repairable(placement);
         // A process that ended for good is not started again, not even by a new start of the runner.
         let held_back =
             placement.is_terminal() || crowded_since.is_some_and(|since| came(state, placement) >= since);
