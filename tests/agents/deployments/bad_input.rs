@@ -117,7 +117,7 @@ async fn ignores_term_and_double_forks(stage: &Stage) {
     stage
         .deploy("deaf", script, json!({"stop_grace_seconds": 1}))
         .await;
-    let count = "ps | grep -c '[0-9]  *sleep 777$'; true";
+    let count = "ps | grep -c 'agent-[^ ]*  *sleep 777$'; true";
     stage.shows("a", count, "2").await;
     stage.ok("agent stop deaf --wait").await;
     assert_eq!(stage.inside("a", count), "0");
