@@ -29,7 +29,7 @@ use crate::{
 /// The container in which all agents start.
 pub const HOME: &str = "home";
 
-const SERVER: &str = include_str!("server.py");
+const SERVER: &str = include_str!("restarted_server.py");
 
 /// The size of a large file, at most, and that of a small one.
 const LARGE_MIB: u64 = 10;
