@@ -251,6 +251,12 @@ impl Stage {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// The output of a shell command beside a replica.
+    pub async fn exec(&self, agent: &str, script: &str) -> String {
+        let printed = self.ok(&format!("agent exec {agent} -- {script}")).await;
+        printed.trim().to_owned()
+    }
+
     /// That a line ends with this code, and says these words on standard error.
     pub async fn fails(&self, line: &str, code: i32, words: &str) {
         let output = self.fed(line, b"").await;

@@ -50,7 +50,9 @@ impl Actor {
         let replica = self.replica;
         let prepared = blocking(move || {
             let previous = services.state.user_of(replica);
-            services.separation.prepare(&home, spec.user.as_deref(), previous)
+            services
+                .separation
+                .prepare(&home, replica, spec.user.as_deref(), previous)
         });
         Ok(prepared.await.map_err(ProcessEnd::not_started)?.confinement.user)
     }

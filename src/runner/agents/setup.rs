@@ -127,6 +127,7 @@ impl Setup {
         let (id, spec, facilities) = (who.placement, &order.spec, &context.facilities);
         let mut place = facilities.separation.prepare(
             &facilities.dirs.home(id),
+            who.replica,
             spec.user.as_deref(),
             facilities.state.user_of(who.replica),
         )?;

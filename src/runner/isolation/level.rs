@@ -4,55 +4,29 @@
 //! directory. This ownership is the only record of the assignment, and a restarted runner reads it from there. The parent
 //! directories belong to the runner; other users can traverse them but not list them. Isolation features that are unavailable
 //! are reported in the container's record.
-//!
-//! A replica that still has files here gets their user again if it is free, so that a restart need not change their owner.
 
 use std::{
     collections::BTreeSet,
-    fs::{self, DirBuilder, Permissions},
+    fs::{self, DirBuilder},
     io,
-    ops::Range,
-    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown},
+    os::unix::fs::{DirBuilderExt, MetadataExt, lchown},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
 };
 
-use caps::{CapSet, Capability};
 use nix::unistd::Uid;
 
 use super::{
     account::{Account, PASSWD, read_table},
     confinement::{Confinement, can_filter},
+    own_users::{Users, pass},
 };
 use crate::{
     config::{AgentsConfig, SeparationLevel},
-    files::{
-        disk::{DIR, entries},
-        store::REPLICAS,
-    },
-    model,
-    process::stray,
+    model::{self, ReplicaId},
 };
-
-/// How many users agents may be: as many as one container has agents.
-const USERS: u32 = 20_000;
-
-/// Between two looks at who is which user on this machine: each reads all processes, and many agents may start together.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// Where an agent works, in its placement's directory. The rest of that is the runner's.
 pub(crate) const WORK: &str = "work";
-
-/// What it takes to start, stop and clean up after processes of other users.
-const NEEDED: [Capability; 6] = [
-    Capability::CAP_CHOWN,
-    Capability::CAP_DAC_OVERRIDE,
-    Capability::CAP_FOWNER,
-    Capability::CAP_KILL,
-    Capability::CAP_SETGID,
-    Capability::CAP_SETUID,
-];
 
 /// Where an agent works, and as whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,6 +92,7 @@ impl Isolator {
     pub(crate) fn prepare(
         &self,
         placement: &Path,
+        replica: ReplicaId,
         asked: Option<&str>,
         previous: Option<u32>,
     ) -> Result<Workplace, String> {
@@ -144,7 +119,7 @@ impl Isolator {
                 (user, None)
             }
             None => {
-                let own = users.give(&dir, previous).map_err(failed)?;
+                let own = users.give(&dir, replica, previous).map_err(failed)?;
                 (Account::alone(own), Some(own))
             }
         };
@@ -184,9 +159,7 @@ impl Isolator {
     /// Records that the placement of a user is gone, with all of its processes.
     pub(crate) fn release(&self, user: u32) {
         if let Some(users) = &self.users {
-            let mut taken = users.taken.lock().unwrap_or_else(PoisonError::into_inner);
-            taken.users.remove(&user);
-            taken.reserved.insert(user);
+            users.release(user);
         }
     }
 
@@ -197,157 +170,15 @@ impl Isolator {
     }
 }
 
-/// Lets others pass through a directory, and see nothing of it.
-fn pass(dir: &Path) -> io::Result<()> {
-    fs::set_permissions(dir, Permissions::from_mode(0o711))
-}
-
-/// Users for agents.
-#[derive(Debug, Clone)]
-struct Users {
-    /// The first one is for what only tells its version.
-    ids: Range<u32>,
-    /// Held while one is given away.
-    taken: Arc<Mutex<Taken>>,
-}
-
-/// The users that somebody is or was given.
-#[derive(Debug, Default)]
-struct Taken {
-    users: BTreeSet<u32>,
-    /// The owners of replicas' files, which only those replicas may get.
-    reserved: BTreeSet<u32>,
-    looked: Option<Instant>,
-}
-
-impl Users {
-    /// `Err` says why there can't be any.
-    fn find(first: u32, home: &Path) -> Result<Self, String> {
-        if !Uid::effective().is_root() {
-            return Err("the runner is not root".to_owned());
-        }
-        for needed in NEEDED {
-            if !caps::has_cap(None, CapSet::Effective, needed).unwrap_or(false) {
-                return Err(format!("the runner lacks {needed}"));
-            }
-        }
-        let ids = first..first.saturating_add(USERS);
-        for map in ["/proc/self/uid_map", "/proc/self/gid_map"] {
-            if !fs::read_to_string(map).is_ok_and(|map| has_all(&map, &ids)) {
-                return Err(format!(
-                    "the user namespace does not map all IDs from {} to {}",
-                    ids.start,
-                    ids.end - 1
-                ));
-            }
-        }
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(home);
-        let closed = made.and_then(|()| closed_above(home));
-        match closed.map_err(|error| {
-            format!(
-                "cannot make {} accessible to agents' users: {error}",
-                home.display()
-            )
-        })? {
-            None => Ok(Self {
-                ids,
-                taken: Arc::default(),
-            }),
-            Some(dir) => Err(format!(
-                "other users cannot enter {}, a parent of the runner's `data_dir`",
-                dir.display()
-            )),
-        }
-    }
-
-    /// Gives a directory to a user that has nothing else, unless it has one already.
-    fn give(&self, work: &Path, previous: Option<u32>) -> io::Result<u32> {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        let owner = fs::symlink_metadata(work)?.uid();
-        if self.ids.contains(&owner) {
-            return Ok(owner);
-        }
-        if taken.looked.is_none_or(|at| at.elapsed() >= LOOK) {
-            let home = work.parent().and_then(Path::parent).unwrap_or(work);
-            // Also those of other runners on this machine, and those that people gave a name.
-            taken.users = stray::users(Path::new("/proc"));
-            let table = read_table(PASSWD);
-            taken.users.extend(Account::all(&table).map(|known| known.user));
-            taken.users.extend(self.given(home));
-            let replicas = entries(&home.join(REPLICAS));
-            let owners = replicas.filter_map(|entry| Some(entry.join(DIR).symlink_metadata().ok()?.uid()));
-            taken.reserved = owners.collect();
-            taken.looked = Some(Instant::now());
-        }
-        let agents = self.ids.start + 1..self.ids.end;
-        // By chance: what an agent has left elsewhere is not the next one's.
-        let from = rand::random_range(agents.clone());
-        let others = (from..agents.end).chain(agents.start..from);
-        let user = previous
-            .filter(|id| agents.contains(id))
-            .into_iter()
-            .chain(others.filter(|id| !taken.reserved.contains(id)))
-            .find(|id| !taken.users.contains(id))
-            .ok_or_else(|| io::Error::other("all user IDs for agents are in use"))?;
-        lchown(work, Some(user), Some(user))?;
-        taken.users.insert(user);
-        Ok(user)
-    }
-
-    fn given(&self, home: &Path) -> BTreeSet<u32> {
-        let placements = fs::read_dir(home).into_iter().flatten().flatten();
-        let owners = placements.filter_map(|dir| fs::symlink_metadata(dir.path().join(WORK)).ok());
-        let owners = owners.map(|work| work.uid());
-        owners.filter(|owner| self.ids.contains(owner)).collect()
-    }
-}
-
-/// Lets other users pass from the data directory to the agents' ones; gives a directory above that keeps them out.
-fn closed_above(home: &Path) -> io::Result<Option<PathBuf>> {
-    let home = home.canonicalize()?;
-    let mut above = home.ancestors().skip(1);
-    let data_dir = above.next().unwrap_or(&home);
-    for dir in above {
-        if fs::metadata(dir)?.mode() & 0o001 == 0 {
-            return Ok(Some(dir.to_owned()));
-        }
-    }
-    pass(data_dir)?;
-    pass(&home)?;
-    Ok(None)
-}
-
-/// Whether a map of a user name space, with lines such as `0 100000 65536`, has all these ids.
-fn has_all(map: &str, ids: &Range<u32>) -> bool {
-    map.lines().any(|line| {
-        let mut numbers = line
-            .split_whitespace()
-            .map_while(|number| number.parse::<u64>().ok());
-        let (Some(first), Some(count)) = (numbers.next(), numbers.nth(1)) else {
-            return false;
-        };
-        first <= u64::from(ids.start) && u64::from(ids.end) <= first.saturating_add(count)
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt};
+
     use super::*;
 
-    #[test]
-    fn a_user_name_space_has_ids_or_not() {
-        let ids = 61_200..65_200;
-        for (map, all) in [
-            ("         0          0 4294967295\n", true),
-            ("0 100000 65536\n", true),
-            ("0 1000 1\n1 100000 65536\n", true),
-            ("0 1000 1\n", false),
-            ("0 100000 65000\n", false),
-            ("", false),
-            ("0 0", false),
-        ] {
-            assert_eq!(has_all(map, &ids), all, "{map}");
-        }
+    fn replica(ordinal: u32) -> ReplicaId {
+        let agent = model::AgentId(7);
+        ReplicaId { agent, ordinal }
     }
 
     #[test]
@@ -358,7 +189,10 @@ mod tests {
         let closed = Isolator::find(&AgentsConfig::default(), &home);
         assert!(!closed.told.own_users && closed.told.unprivileged && !closed.told.reason.is_empty());
         assert_eq!(
-            closed.prepare(&home.join("p-1"), None, None).unwrap().own_user,
+            closed
+                .prepare(&home.join("p-1"), replica(0), None, None)
+                .unwrap()
+                .own_user,
             None
         );
     }
@@ -374,7 +208,7 @@ mod tests {
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
         let users = |found: &Isolator| {
             placements.each_ref().map(|placement| {
-                let place = found.prepare(placement, None, None).unwrap();
+                let place = found.prepare(placement, replica(0), None, None).unwrap();
                 assert_eq!(fs::metadata(&place.dir).unwrap().mode() & 0o777, 0o700);
                 assert_eq!(place.confinement.user, place.own_user.map(Account::alone));
                 place.own_user
@@ -399,7 +233,12 @@ mod tests {
 
     fn prepare_as(dir: &Path, user: &str) -> Result<Workplace, String> {
         let home = dir.join("data/agents");
-        Isolator::find(&AgentsConfig::default(), &home).prepare(&home.join("p-1"), Some(user), None)
+        Isolator::find(&AgentsConfig::default(), &home).prepare(
+            &home.join("p-1"),
+            replica(0),
+            Some(user),
+            None,
+        )
     }
 
     fn assert_refused(dir: &Path, user: &str, words: &str) {

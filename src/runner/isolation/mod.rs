@@ -7,5 +7,6 @@ pub(super) mod groups;
 pub(super) mod level;
 pub(super) mod limits;
 pub(super) mod memory_watch;
+mod own_users;
 pub(super) mod user_db;
 pub(crate) mod view;

@@ -28,7 +28,8 @@ use crate::{
 /// The full name of agents' users. Entries without it are never removed.
 const MARK: &str = "Quorate agent";
 
-/// What follows [`MARK`] before the placement's directory, which is the "other" field of passwd(5). Programs show only the first.
+/// The separators between [`MARK`] and the placement's directory, which is the "other" field of passwd(5). Programs show only
+/// the first field.
 const OTHER: &str = ",,,,";
 
 /// The name of a replica's own user and group.

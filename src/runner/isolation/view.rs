@@ -187,7 +187,7 @@ fn provide_mount_point(point: &Path) -> io::Result<()> {
         })?;
     }
     fs::create_dir_all(point)?;
-    // What a program created there would vanish with its process.
+    // Files that a program created there would vanish with its process.
     let read_only = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
     Ok(mount(NONE, covered, NONE, read_only, NONE)?)
 }

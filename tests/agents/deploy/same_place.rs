@@ -7,12 +7,6 @@ use serde_json::Value;
 use super::{Project, deploy, prints};
 use crate::stage::Stage;
 
-/// The output of a shell command beside a replica.
-async fn sh(stage: &Stage, agent: &str, script: &str) -> String {
-    let printed = stage.ok(&format!("agent exec {agent} -- {script}")).await;
-    printed.trim().to_owned()
-}
-
 /// The files with this name on the disks of all runners.
 fn copies(stage: &Stage, name: &str) -> Vec<String> {
     let mut find = std::process::Command::new("find");
@@ -33,26 +27,26 @@ async fn a_restart_keeps_the_directory_without_its_leftovers_until_the_agent_is_
     project.write("quorate.toml", "files.exclude = ['server.pid']");
     project.write("run.sh", "ls server.pid 2>/dev/null || { touch server.pid; echo x >> starts; wc -l < starts; }; exec sleep 1000");
     deploy(&stage, "site").await;
-    sh(
-        &stage,
-        "site",
-        "mkdir -p ~/.cache; echo warm > ~/.cache/model; echo 1 > $TMPDIR/scratch",
-    )
-    .await;
+    stage
+        .exec(
+            "site",
+            "mkdir -p ~/.cache; echo warm > ~/.cache/model; echo 1 > $TMPDIR/scratch",
+        )
+        .await;
     let identity = "stat -c '%i %z' data; cat ~/.cache/model; ls $TMPDIR";
-    let before = sh(&stage, "site", &format!("echo kept > data; {identity}")).await;
+    let before = stage.exec("site", &format!("echo kept > data; {identity}")).await;
     stage.ok("agent restart site --wait").await;
     prints(&stage, "site", "2").await;
-    assert_eq!(sh(&stage, "site", identity).await + "\nscratch", before);
+    assert_eq!(stage.exec("site", identity).await + "\nscratch", before);
 
     // The container that it returns to has an older copy.
     stage.ok("agent migrate site").await;
     prints(&stage, "site", "3").await;
-    sh(&stage, "site", "rm data; echo elsewhere > other").await;
+    stage.exec("site", "rm data; echo elsewhere > other").await;
     stage.ok("agent migrate site").await;
     prints(&stage, "site", "4").await;
     assert_eq!(
-        sh(&stage, "site", "cat other; ls data 2>/dev/null; true").await,
+        stage.exec("site", "cat other; ls data 2>/dev/null; true").await,
         "elsewhere"
     );
 
@@ -98,7 +92,7 @@ async fn unchanged_packages_and_large_files_are_neither_uploaded_nor_placed_agai
     project.says("one");
     deploy(&stage, "site").await;
     let identity = "stat -c '%i %z' node_modules/lib models/large.bin";
-    let before = sh(&stage, "site", identity).await;
+    let before = stage.exec("site", identity).await;
     // The second deploy packs them again, because they are so new, and the third relies on its record.
     tokio::time::sleep(Duration::from_millis(2100)).await;
     for word in ["two", "three"] {
@@ -106,7 +100,7 @@ async fn unchanged_packages_and_large_files_are_neither_uploaded_nor_placed_agai
         let sent = deploy(&stage, "site").await.0["uploaded_bytes"].as_u64().unwrap();
         assert!(sent < 10_000, "{sent}");
         prints(&stage, "site", word).await;
-        assert_eq!(sh(&stage, "site", identity).await, before);
+        assert_eq!(stage.exec("site", identity).await, before);
     }
 
     // An edit that keeps the size and the time must not pass for the recorded part.
@@ -121,16 +115,13 @@ async fn unchanged_packages_and_large_files_are_neither_uploaded_nor_placed_agai
     deploy(&stage, "site").await;
     stage.ok("agent migrate site").await;
     assert_eq!(
-        sh(
-            &stage,
-            "site",
-            "head -qc 3 node_modules/lib/index.js models/large.bin"
-        )
-        .await,
+        stage
+            .exec("site", "head -qc 3 node_modules/lib/index.js models/large.bin")
+            .await,
         "nnnmmm"
     );
 
-    sh(&stage, "site", "echo mine > models/large.bin").await;
+    stage.exec("site", "echo mine > models/large.bin").await;
     let is_saved = async || {
         stage
             .fed("agent files site models/large.bin", b"")
@@ -158,7 +149,7 @@ async fn exec_repairs_the_files_of_a_replica_that_cannot_start() {
         .until("site", |agent| agent.replicas[0].state.is_terminal())
         .await;
     // It outlasts the delay before the next placement.
-    sh(&stage, "site", "sleep 6; rm server.pid").await;
+    stage.exec("site", "sleep 6; rm server.pid").await;
     prints(&stage, "site", "2").await;
     assert_eq!(stage.running("site").await.replicas[0].went_back, None);
 }
@@ -195,14 +186,14 @@ with zipfile.ZipFile('pages-1-py3-none-any.whl', 'w') as wheel:
     let read = "-c 'import pages, sys; print(open(sys.prefix + \"/share/pages/index\").read())'";
     for python in ["python3", "env -i $(which python) -I", "/usr/bin/python3"] {
         assert_eq!(
-            sh(&stage, "pages", &format!("{python} {read}")).await,
+            stage.exec("pages", &format!("{python} {read}")).await,
             "welcome",
             "{python}"
         );
     }
     let own = "python3 -m venv --without-pip own; own/bin/python -c 'import pages' 2>&1 | tail -1";
     assert_eq!(
-        sh(&stage, "pages", own).await,
+        stage.exec("pages", own).await,
         "ModuleNotFoundError: No module named 'pages'"
     );
 }

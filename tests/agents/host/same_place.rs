@@ -1,4 +1,4 @@
-//! What a program can see of itself is the same in every kind of container, and its neighbours see none of its files.
+//! A program sees the same paths, user and metadata in every kind of container, and its neighbours see none of its files.
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
@@ -19,11 +19,6 @@ exec sleep 1000"#;
 
 const DESCRIBE: &str = r#"echo $(whoami) $(id -gn) $USER $(pwd -P) $(cd; pwd -P) $(eval echo ~$USER) $TMPDIR $(umask)
 cat link ~/note; stat -c '%n %a %h %y %U' . run.sh data data/* link ~/note"#;
-
-async fn sh(stage: &Stage, agent: &str, script: &str) -> String {
-    let printed = stage.ok(&format!("agent exec {agent} -- {script}")).await;
-    printed.trim().to_owned()
-}
 
 async fn deploy(stage: &Stage, name: &str) {
     let dir = stage.cluster.bundle().join(name);
@@ -46,7 +41,7 @@ async fn a_program_sees_the_same_after_each_kind_of_move() {
     require_root();
     let mut stage = Stage::with(&["a"]).await;
     deploy(&stage, "site").await;
-    let first = sh(&stage, "site", DESCRIBE).await;
+    let first = stage.exec("site", DESCRIBE).await;
     assert!(
         first.contains("/var/lib/quorate/runner/agents/replicas/") && first.contains("data/b 4750 2 2001"),
         "{first}"
@@ -62,7 +57,7 @@ async fn a_program_sees_the_same_after_each_kind_of_move() {
         "migrate site --to b",
     ] {
         stage.ok(&format!("agent {change}")).await;
-        assert_eq!(sh(&stage, "site", DESCRIBE).await, first, "after {change}");
+        assert_eq!(stage.exec("site", DESCRIBE).await, first, "after {change}");
     }
     // Its runner finds the link that it has left in its data directory.
     docker(&["restart", &stage.on_engine("a")]).unwrap();
@@ -72,7 +67,7 @@ async fn a_program_sees_the_same_after_each_kind_of_move() {
     stage.until("site", |agent| agent.replicas[0].epoch > epoch).await;
     stage.running("site").await;
     assert_eq!(
-        sh(&stage, "site", DESCRIBE).await,
+        stage.exec("site", DESCRIBE).await,
         first,
         "after the loss of its container"
     );
@@ -90,7 +85,7 @@ async fn a_container_with_another_path_is_avoided_and_named() {
     stage.cluster.eventually("both are inspected", is_inspected).await;
     for name in ["one", "two"] {
         deploy(&stage, name).await;
-        assert!(sh(&stage, name, "pwd").await.starts_with("/var/lib/quorate/"));
+        assert!(stage.exec(name, "pwd").await.starts_with("/var/lib/quorate/"));
     }
     let moved = stage.fed("agent migrate one", b"").await;
     let said = String::from_utf8_lossy(&moved.stderr);
@@ -116,11 +111,11 @@ async fn a_neighbour_reads_neither_temporary_files_nor_code() {
     let list = format!(
         "echo 1 | tee {files} >/dev/null; ls {files} /var/lib/quorate/runner/agents/bundles/{bundle}/run.sh"
     );
-    let paths = sh(&stage, "site", &list).await;
+    let paths = stage.exec("site", &list).await;
     let readable = format!(
         "for path in {}; do cat $path >/dev/null 2>&1 && echo $path; done; true",
         paths.replace('\n', " ")
     );
-    assert_eq!(sh(&stage, "site", &readable).await.lines().count(), 3);
-    assert_eq!(sh(&stage, "neighbour", &readable).await, "");
+    assert_eq!(stage.exec("site", &readable).await.lines().count(), 3);
+    assert_eq!(stage.exec("neighbour", &readable).await, "");
 }

@@ -191,7 +191,8 @@ async fn a_pool_mounts_volumes_and_replaces_its_container_only_with_one_that_wor
     stage
         .fails("pool update workers --volume v:/.quorate", 2, "`target`")
         .await;
-    let script = "umask 022; echo $ROUND > /tmp/$ROUND; echo $(busybox cat /models/name /tmp/[12]); exec busybox sleep 1000";
+    let script =
+        "echo $ROUND > /tmp/$ROUND; echo $(busybox cat /models/name /tmp/[12]); exec busybox sleep 1000";
     stage.deploy("work", script, json!({})).await;
     stage.running("work").await;
     fixture.prints("work", "large 1").await;

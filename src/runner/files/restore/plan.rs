@@ -26,7 +26,7 @@ use crate::{
     save_format::{BLOCK_BYTES, BlockId, Entry, File, HOLE, Tree, block_id},
 };
 
-/// What the directory has of a file or a link.
+/// The parts of a file or a link that are in the directory already.
 pub(super) enum Present {
     /// All of it, with its metadata.
     Whole,

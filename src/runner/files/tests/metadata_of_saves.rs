@@ -1,4 +1,4 @@
-//! What a save keeps besides content, and what a restore reuses.
+//! Tests of the metadata in a save, and of the files that a restore reuses.
 
 use std::{
     fs::{File, Permissions},

@@ -76,7 +76,7 @@ pub(in crate::plan) struct Choice<'a> {
     /// The container that the replica has just left, which has its bundles and its files.
     has_cache: Option<ContainerId>,
     has_saves: bool,
-    /// What was found in the container that the replica is in, or was last in.
+    /// The description of the container that the replica is in, or was last in.
     last_host: Option<&'a HostInfo>,
     crowd: Vec<TopologyCounts<'a>>,
     friends: Vec<TopologyCounts<'a>>,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum, value_parser};
 
-/// What files cost in a restart, a wake, a move and a deploy, beside the program alone and rsync
+/// The cost of files in a restart, a wake, a move and a deploy, beside the program alone and rsync
 ///
 /// Each part starts three managers and a runner on fresh data. The agent is a Python HTTP server from `quorate deploy`, with
 /// default settings. A gap is the longest time between two successful responses to a caller that pauses 5 ms between calls.

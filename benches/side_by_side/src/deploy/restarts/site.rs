@@ -41,7 +41,7 @@ pub struct Site {
     connection: Option<Http1>,
 }
 
-/// What a caller saw while the server's process was replaced. Times are in seconds.
+/// A replacement of the server's process, as a caller saw it. Times are in seconds.
 pub struct Replacement {
     /// The longest time between two successful responses.
     pub gap: f64,
