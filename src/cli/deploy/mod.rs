@@ -287,7 +287,9 @@ impl Deployment<'_> {
         let mut inferred = drafts.iter().flat_map(|draft| &draft.commands);
         let has_release = project.settings.release.is_some() || inferred.any(|all| all.release.is_some());
         let with_launcher = drafts.iter().any(uses_launcher);
-        let (code, git_commit) = pack_project(project.clone(), with_launcher, has_release, stored).await?;
+        let listing = sources.listing.clone();
+        let (code, git_commit) =
+            pack_project(project.clone(), listing, with_launcher, has_release, stored).await?;
         let mut prepared = Vec::new();
         for mut draft in drafts {
             let mut archive = None;

@@ -10,7 +10,7 @@ use std::{
     fs::File,
     io::Read,
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::UNIX_EPOCH,
 };
 
 use self::{
@@ -62,9 +62,10 @@ fn built_for_macos<'a>(dir: &Path, listing: &'a files::Listing) -> Option<&'a Pa
 }
 
 /// Returns the code and its git commit. `stored` is `None` if the cluster takes no parts, and otherwise has the parts of the project's
-/// agents.
+/// agents. The files are listed again only if one has changed since `listing`.
 pub(crate) async fn pack_project(
     project: Project,
+    listing: files::Listing,
     with_launcher: bool,
     has_release: bool,
     stored: Option<Vec<BundleId>>,
@@ -74,10 +75,12 @@ pub(crate) async fn pack_project(
         let parts = PartCache {
             is_stored: &|blob| stored.iter().flatten().any(|id| id.0 == blob.id),
             with_files: !has_release,
-            began: SystemTime::now(),
+            began: listing.began.unwrap_or(UNIX_EPOCH),
         };
         let parts = stored.is_some().then_some(&parts);
-        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), parts, || project.code(&dir))?;
+        let mut first = Some(listing);
+        let list = || first.take().map_or_else(|| project.code(&dir), Ok);
+        let code = pack::pack_code(&dir, with_launcher.then_some(LAUNCHER), parts, list)?;
         report_cluster_credentials(&code.listing.cluster_credentials);
         // On Linux, such files come from packages that have binaries for several systems.
         if cfg!(target_os = "macos")

@@ -124,7 +124,7 @@ pub(crate) fn pack_code(
     dir: &Path,
     extra: Option<(&str, &str)>,
     parts: Option<&PartCache<'_>>,
-    list: impl Fn() -> Result<files::Listing, CliError>,
+    mut list: impl FnMut() -> Result<files::Listing, CliError>,
 ) -> Result<Code, CliError> {
     let mut retries = 1..ATTEMPTS;
     loop {

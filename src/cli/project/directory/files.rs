@@ -86,8 +86,10 @@ impl Entry {
 }
 
 /// The result of a selection.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Listing {
+    /// A time before the first entry was read.
+    pub began: Option<SystemTime>,
     /// Sorted by path, so a directory comes before its contents.
     pub entries: Vec<Entry>,
     /// The files that were left out because they look like credentials.
@@ -260,7 +262,10 @@ impl<'a> Walk<'a> {
             rules: Vec::new(),
             never_needed: built_in(NEVER_NEEDED),
             credentials: Guess::new(),
-            listing: Listing::default(),
+            listing: Listing {
+                began: Some(SystemTime::now()),
+                ..Listing::default()
+            },
         }
     }
 
