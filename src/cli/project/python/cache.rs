@@ -53,7 +53,7 @@ struct Entry {
 }
 
 /// A temporary directory in the cache. It is removed when this value is dropped.
-pub(super) struct Staging(PathBuf);
+pub(super) struct Staging(pub(super) PathBuf);
 
 impl Staging {
     pub(super) fn path(&self) -> &Path {

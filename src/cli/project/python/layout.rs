@@ -200,7 +200,8 @@ pub(super) async fn compile(python: &Path, staging: &Staging) -> Result<(), CliE
     let mut sources: Vec<_> = relative.filter(|path| path.ends_with(".py")).collect();
     sources.sort_unstable();
     let mut commands = Vec::new();
-    for number in 0..COMPILERS {
+    // With an empty list, compileall would overwrite the bytecode of Python's own library.
+    for number in 0..COMPILERS.min(sources.len()) {
         let list = staging.path().join(format!("sources-{number}"));
         let share = sources.iter().skip(number).step_by(COMPILERS);
         fs::write(&list, share.copied().collect::<Vec<_>>().join("\n")).map_err(&failed)?;
@@ -236,4 +237,26 @@ fn if_present(result: io::Result<()>) -> io::Result<()> {
             Err(error)
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_compiler_is_started_without_sources() {
+        let dir = tempfile::tempdir().unwrap();
+        let staging = Staging(dir.path().join("staging"));
+        let library = staging.bundle().join("lib");
+        fs::create_dir_all(&library).unwrap();
+        fs::write(library.join("only.py"), "").unwrap();
+        // The interpreter does not exist, so that a failure cannot damage a real one. Each list is for one run of it.
+        compile(&dir.path().join("python"), &staging).await.unwrap();
+        let lists = entries(staging.path())
+            .unwrap()
+            .into_iter()
+            .filter(|path| path.is_file());
+        let lists = Vec::from_iter(lists.map(|list| fs::read_to_string(list).unwrap()));
+        assert_eq!(lists, ["lib/only.py"]);
+    }
 }
