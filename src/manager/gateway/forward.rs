@@ -9,7 +9,10 @@ use std::{
 };
 
 use axum::{extract::Request, response::Response};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
     Call,
@@ -24,7 +27,10 @@ use crate::{
         proxy::{Forwarded, PublicRequest, Upstream},
     },
     hub::wake::wake,
-    model::{Agent, AgentSpec, Desired, Placement, PlacementId, ProxyError, StreamService, Timestamp},
+    model::{
+        Agent, AgentSpec, Desired, ObjectKind, Placement, PlacementId, ProxyError, Revision, StreamService,
+        Tables, Timestamp,
+    },
     session::Destination,
     state::State,
 };
@@ -175,6 +181,7 @@ impl Call {
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         let mut wait = gateway.settings.wait;
         let (mut tried, mut failure, mut is_confirmed) = (Vec::new(), None, false);
+        let mut changes = None;
         loop {
             let state = Arc::clone(&gateway.deps.consensus.objects());
             let agent = self.still_allowed(&state)?;
@@ -220,12 +227,30 @@ impl Call {
             } else {
                 let sleeper = state.replica_to_wake(agent.id, pin.ordinal());
                 drop(state);
-                if sleeper.is_none() || !self.wake(pin).await {
+                let is_woken = sleeper.is_some() && self.wake(pin).await;
+                if !is_woken && tried.is_empty() {
+                    self.await_placements(&mut changes, backoff.pause()).await;
+                } else if !is_woken {
                     sleep(backoff.pause()).await;
                 }
             }
             (tried, failure) = (Vec::new(), None);
         }
+    }
+
+    /// Waits until a placement changes, or for `pause`. The first call only subscribes, and the caller then reads the state again.
+    async fn await_placements(&self, changes: &mut Option<watch::Receiver<Revision>>, pause: Duration) {
+        let Some(changes) = changes else {
+            *changes = Some(
+                self.gateway
+                    .deps
+                    .consensus
+                    .watch(Tables::of(&[ObjectKind::Placement])),
+            );
+            return;
+        };
+        // This bounds the work of a waiting call while other agents' placements keep changing.
+        let _ = tokio::join!(sleep(Duration::from_millis(5)), timeout(pause, changes.changed()));
     }
 
     /// Returns the agent, unless the caller has lost access to it since the call began.

@@ -16,7 +16,7 @@ use crate::{
 
 /// The pauses between attempts are this fraction of the time waited so far, within these limits.
 const PAUSE_SHARE: u32 = 20;
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(3);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects to a process in the same way as the gateway.

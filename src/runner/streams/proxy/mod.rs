@@ -64,7 +64,7 @@ const REACH: Duration = Duration::from_secs(45);
 const DRAIN: Duration = Duration::from_secs(3);
 
 /// The time between two checks of whether the gateway's calls have finished.
-const CHECK: Duration = Duration::from_millis(20);
+const CHECK: Duration = Duration::from_millis(5);
 
 /// How a call reached the manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
