@@ -186,6 +186,22 @@ async fn a_power_cut_keeps_a_file_that_was_copied_from_the_bundle() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs root, loop devices"]
+async fn a_power_cut_keeps_the_code_of_a_second_deploy() {
+    let mut machine = Machine::new().await;
+    let deploy = format!(
+        "deploy {} --name app -- {IDLE}",
+        machine.dir().join("app").display()
+    );
+    machine.on_host("mkdir -p app/lib; echo old >app/lib/changed; echo old >app/removed");
+    machine.stage.ok(&deploy).await;
+    machine.on_host("echo new >app/lib/changed; echo new >app/lib/added; rm app/removed");
+    machine.stage.ok(&deploy).await;
+    machine.cut_power().await;
+    assert_eq!(machine.stage.exec("app", "cat lib/*; ls").await, "new\nnew\nlib");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-system: needs root, loop devices"]
 async fn an_older_disk_does_not_replace_a_newer_save() {
     let mut machine = Machine::new().await;
     machine.save_every(3600).await;

@@ -30,7 +30,7 @@ use crate::{
     agents::removal,
     bundles::{code::Code, copy},
     files::{
-        disk::{dir::Dir, nofollow},
+        disk::{dir::Dir, flush::Flush, nofollow},
         kept::{
             REPLACED,
             index::{DELETED, Index, Original, database_files, is_listed, name_of},
@@ -68,6 +68,8 @@ pub(super) struct Merge<'a> {
     pub scratch: &'a Path,
     /// Whether the current directory is in one of `keep_files` that has its first content.
     pub is_seeded: bool,
+    /// The files and directories that it has changed, or `None` if everything has to be flushed.
+    pub changed: Option<Flush>,
 }
 
 fn replaced_path(generation: Generation, path: &Path) -> PathBuf {
@@ -75,8 +77,8 @@ fn replaced_path(generation: Generation, path: &Path) -> PathBuf {
 }
 
 impl Merge<'_> {
-    /// Returns the new index. If the directory `is_complete`, a missing file was deleted; otherwise its save has omitted it.
-    pub(super) fn run(mut self, code: &Dir, is_complete: bool) -> io::Result<Index> {
+    /// Returns the new index, and the changes. If the directory `is_complete`, a missing file was deleted; otherwise its save has omitted it.
+    pub(super) fn run(mut self, code: &Dir, is_complete: bool) -> io::Result<(Index, Option<Flush>)> {
         self.merge_children(code, Path::new(""), is_complete)?;
         if self.files.kind(REPLACED)?.is_some() {
             let replaced = Dir::open(&self.files.at(REPLACED))?;
@@ -91,9 +93,14 @@ impl Merge<'_> {
                 .filter(|one| **one != self.new.generation)
             {
                 self.discard(&replaced.at(old.to_string()))?;
+                self.changed = None;
             }
         }
-        Ok(self.new)
+        Ok((self.new, self.changed))
+    }
+
+    fn note_change(&mut self, entry: &File) {
+        self.changed.iter_mut().for_each(|flush| flush.add(entry));
     }
 
     fn merge_children(&mut self, dir: &Dir, path: &Path, is_complete: bool) -> io::Result<()> {
@@ -113,6 +120,7 @@ impl Merge<'_> {
         // Python would import a removed package whose directory remains.
         if !names.contains(OsStr::new(BYTECODE)) && dir.kind(BYTECODE)? == Some(FileType::Directory) {
             self.discard(&dir.at(BYTECODE))?;
+            self.note_change(&dir.0);
         }
         // A database is judged before any of its files is changed.
         let mut databases = HashMap::<PathBuf, bool>::new();
@@ -163,9 +171,11 @@ impl Merge<'_> {
             }
             None => Found::Nothing,
             Some(FileType::Symlink) if fs::read_link(&at)? == Path::new(DELETED) => {
+                self.note_change(&dir.0);
                 fs::remove_file(&at).map(|()| Found::Deleted)?
             }
             Some(FileType::Directory) if was(Original::Packages) => {
+                self.note_change(&dir.0);
                 self.discard(&at).map(|()| Found::Nothing)?
             }
             Some(FileType::Directory) if is_directory => {
@@ -174,6 +184,7 @@ impl Merge<'_> {
             }
             Some(FileType::Directory) if was(Original::Directory) => {
                 self.merge_children(&Dir::open(&at)?, path, is_complete)?;
+                self.note_change(&dir.0);
                 fs::remove_dir(&at).map_or(Found::Written, |()| Found::Nothing)
             }
             Some(_) if !is_protected && !is_listed && old.matches(&dir.0, path)? => Found::Original,
@@ -215,6 +226,9 @@ impl Merge<'_> {
             _ => return Ok(()),
         }
         self.new.hidden.remove(path.as_os_str());
+        self.note_change(&dir.0);
+        // A file from `replaced` and a new directory are rare, and involve further directories.
+        self.changed.take_if(|_| earlier.is_some() || is_directory);
         match (earlier, next) {
             (Some(earlier), _) => fs::rename(earlier.at(name), at),
             (None, None) => Ok(()),
@@ -241,7 +255,7 @@ impl Merge<'_> {
     }
 
     /// Copies an entry of the bundle. A partial copy would pass for the replica's, so it gets its name last.
-    fn place(&self, at: &Path, path: &Path) -> io::Result<()> {
+    fn place(&mut self, at: &Path, path: &Path) -> io::Result<()> {
         let from = self.bundle.locate(path);
         let new = self.scratch.join("new");
         let is_data = || {
@@ -260,6 +274,11 @@ impl Merge<'_> {
         {
             File::open(&new)?.set_modified(time)?;
         }
+        if found.is_file() {
+            self.note_change(&File::open(&new)?);
+        } else if found.is_dir() {
+            self.changed = None;
+        }
         fs::rename(new, at)
     }
 
@@ -271,6 +290,7 @@ impl Merge<'_> {
             name.push("~");
         }
         self.new.replaced.insert(path.into());
+        self.changed = None;
         fs::rename(at, dir.at(name))
     }
 

@@ -136,11 +136,15 @@ impl Layout<'_> {
             files,
             scratch: &scratch,
             is_seeded: false,
+            // An interrupted merge has left changes that this one does not repeat.
+            changed: (self.is_in_place && is_complete && old.attempted.is_empty()).then(Flush::default),
         };
-        let new = merge.run(code, is_complete)?;
+        let (new, changed) = merge.run(code, is_complete)?;
         // Neither must a file that a power cut has left empty. A restored directory is flushed before it gets its marker.
         if self.is_in_place {
-            Flush::prepare(&self.entry.join(FILES))?.run()?;
+            changed
+                .map_or_else(|| Flush::prepare(&self.entry.join(FILES)), Ok)?
+                .run()?;
         }
         if self.is_in_place || new != old {
             new.write(files)?;
