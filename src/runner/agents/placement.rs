@@ -149,6 +149,8 @@ impl Actor {
             self.idle(&order, None).await;
         }
         if self.orders.borrow().want == TargetState::Leave {
+            let spec = self.orders.borrow().spec.clone();
+            self.files.directory.park(spec).await;
             self.context.facilities.clone().vacate(self.id).await;
         }
         self.context.facilities.tails.release(self.id);

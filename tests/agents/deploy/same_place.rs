@@ -60,6 +60,33 @@ async fn a_restart_keeps_the_directory_without_its_leftovers_until_the_agent_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn saves_after_a_restart_have_every_change_and_follow_the_new_settings() {
+    let stage = Stage::with_processes(&["a", "b"]).await;
+    let project = Project::new(&stage, "site");
+    project.write("run.sh", "exec sleep 1000");
+    deploy(&stage, "site").await;
+    stage
+        .exec(
+            "site",
+            "mkdir d d-2; for name in d/a d/b d-2/a notes; do echo old > $name; done",
+        )
+        .await;
+    // The next placement takes over the tracker.
+    stage.ok("agent restart site --wait").await;
+    stage.exec("site", "echo new > d/a; rm d/b; mv d-2 d/moved").await;
+    // This one must not, because other files are saved from now on.
+    stage
+        .ok("agent update site --set files.exclude=[scratch] --wait")
+        .await;
+    stage.exec("site", "echo left > scratch").await;
+    stage.ok("agent migrate site").await;
+    let found = stage
+        .exec("site", "grep -r . d* notes | sort; ls scratch 2>/dev/null; true")
+        .await;
+    assert_eq!(found, "d/a:new\nd/moved/a:old\nnotes:old");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_move_copies_the_files_before_it_stops_the_process() {
     let stage = Stage::with_processes(&["a", "b"]).await;
     let project = Project::new(&stage, "site");

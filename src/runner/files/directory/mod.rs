@@ -7,6 +7,7 @@
 //! A directory that equals the latest save is used as it is. Any other is restored, which reuses the blocks that it has.
 
 pub(crate) mod carry;
+pub(crate) mod parked;
 mod preload;
 pub(crate) mod unused;
 
@@ -206,7 +207,21 @@ impl Directory {
             marker.flush_failed = old.flush_failed;
         }
         let mut tree = None;
-        if let Some(save) = cached {
+        let parked = &self.assignment.context.facilities.saves.parked;
+        let mut resumed = None;
+        if let Some((save, tracker)) = cached.zip(parked.take(replica, cached, &entry, &order.spec)) {
+            *saver = Saver::default();
+            let entry = entry.clone();
+            let cleaned = blocking(move || {
+                leftovers::remove(
+                    &entry.join(DIR),
+                    &tracker.scanner.scope,
+                    tracker.scanner.draft.tree(),
+                )?;
+                Ok(Saver::resumed(save, entry, tracker))
+            });
+            resumed = Some(cleaned.await.map_err(|error| not_restored(latest, &error))?);
+        } else if let Some(save) = cached {
             *saver = Saver::default();
             tree = Some(self.use_cache(order, &entry, save).await?);
         } else if keep {
@@ -236,7 +251,9 @@ impl Directory {
             handed_over.map_err(|error| not_restored(latest, &error))?;
         }
         // The managers hear of a start from the cache as of a restore: the replica may have left unsaved writes elsewhere.
-        if !keep || cached.is_some() || restored.contains(&true) {
+        if let Some(resumed) = resumed {
+            *saver = resumed;
+        } else if !keep || cached.is_some() || restored.contains(&true) {
             let services = self.assignment.context.facilities.clone();
             let entry = entry.clone();
             let spec = order.spec.clone();

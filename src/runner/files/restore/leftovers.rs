@@ -36,9 +36,11 @@ fn remove_below(dir: &Dir, path: &Path, scope: &Scope, tree: &Tree) -> io::Resul
     for name in nofollow::list(&dir.0)? {
         let path = path.join(&name);
         let saved = tree.get(&path);
+        if matches!(saved, Some(Entry::File(_) | Entry::Link { .. })) {
+            continue;
+        }
         let original = scope.original(&path);
-        if matches!(saved, Some(Entry::File(_) | Entry::Link { .. }))
-            || saved.is_none() && scope.has_cache_name(&path)
+        if saved.is_none() && scope.has_cache_name(&path)
             || original == Some(&Original::Packages)
             || scope.is_foreign(&path)
         {

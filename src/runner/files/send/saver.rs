@@ -16,6 +16,7 @@ use super::pending::Pending;
 use crate::{
     agents::context::RunnerServices,
     files::{
+        changes::Check,
         cut::{Cut, Tracker, Urgency, limits::Survey},
         disk::DIR,
         kept::scope::Scope,
@@ -77,6 +78,31 @@ impl Saver {
             tracked,
             ..Self::default()
         }
+    }
+
+    /// For a cached directory whose previous placement has left its tracker.
+    pub(crate) fn resumed(save: Checkpoint, parent: PathBuf, mut tracker: Tracker) -> Self {
+        // The stamps are from the last save, so this also finds a change that has raised no event since then.
+        tracker.scanner.mark_all(Check::Stamp);
+        Self {
+            restore: Some(rand::random()),
+            base: (Some(save), true),
+            tracked: Some((parent, tracker)),
+            ..Self::default()
+        }
+    }
+
+    /// Takes the tracker and its directory's parent, if its tree equals the returned save.
+    pub(crate) fn take_saved(&mut self) -> Option<(Checkpoint, PathBuf, Tracker)> {
+        let ((Some(save), true), None) = (self.base, &self.pending) else {
+            return None;
+        };
+        let (parent, mut tracker) = self
+            .tracked
+            .take_if(|(_, tracker)| !tracker.scanner.draft.has_changes())?;
+        // This closes its files. The marker records that they were not flushed.
+        mem::take(&mut tracker.scanner.flush);
+        Some((save, parent, tracker))
     }
 
     /// Prepares for the next process in the same directory.

@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     fs::File,
     io,
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -226,13 +227,17 @@ impl Scanner {
     fn visit_children(&mut self, dir: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
         self.watch.watch(dir, path);
         let names = self.scope.list(dir, path).map_err(failed(path))?;
-        let is_listed = |child: &Path| {
-            names
-                .binary_search_by(|name| Some(&**name).cmp(&child.file_name()))
-                .is_ok()
-        };
-        let is_gone = |child: &&Arc<Path>| child.parent() == Some(path) && !is_listed(child);
-        for gone in Vec::from_iter(self.draft.tree().below(path).filter(is_gone).cloned()) {
+        // This passes over the whole subtree, so it compares bytes, which is several times faster than comparing components.
+        let prefix = path.join("").into_os_string();
+        let below = self.draft.tree().after(path).map_while(|(entry, _)| {
+            Some((
+                entry,
+                entry.as_os_str().as_bytes().strip_prefix(prefix.as_bytes())?,
+            ))
+        });
+        let is_listed = |child: &[u8]| names.binary_search_by(|name| name.as_bytes().cmp(child)).is_ok();
+        let gone = below.filter(|(_, rest)| !rest.contains(&b'/') && !is_listed(rest));
+        for gone in Vec::from_iter(gone.map(|(entry, _)| entry.clone())) {
             self.set(dir, &gone, None)?;
         }
         for name in &names {
@@ -244,6 +249,17 @@ impl Scanner {
     fn visit(&mut self, parent: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
         let name = &self.scope.locate(path);
         let found = nofollow::stat(parent, name).map_err(failed(path))?;
+        // Most files of a sweep end here. Only a WAL index can drop out of the save while its stamp stays the same.
+        if let Some((FileType::RegularFile, stat)) = &found
+            && check <= Check::Stamp
+            && !name.as_bytes().ends_with(b"-shm")
+            && self
+                .seen
+                .get(path)
+                .is_some_and(|seen| seen.is_settled && seen.stamp == Stamp::of(stat))
+        {
+            return Ok(());
+        }
         let entry = match found {
             _ if self
                 .scope
