@@ -116,7 +116,8 @@ async fn a_broken_update_of_ten_replicas_leaves_nine_alone() {
 async fn who_displaces_another_starts_once_that_one_has_ended() {
     let mut stage = Stage::with(&[]).await;
     stage.add("a", "-e QUORATE_CAPACITY_CPU_MILLIS=100").await;
-    let script = "trap 'sleep 1; echo left > /tmp/low; exit' USR1; echo runs > /tmp/low; sleep 1000 & wait";
+    let script =
+        "umask 022; trap 'sleep 1; echo left > /tmp/low; exit' USR1; echo runs > /tmp/low; sleep 1000 & wait";
     let fields = json!({"resources": {"cpu_millis": 100}, "preemptible": true, "stop_signal": "USR1"});
     stage.deploy("low", script, fields).await;
     stage.shows("a", "cat /tmp/low", "runs").await;

@@ -28,8 +28,9 @@ fn docker_sh(words: &str, script: &str) -> String {
 }
 
 /// Each of these is explained under "Differences from Docker" in docs/reference/isolation.md.
-const INTENDED: [&str; 9] = [
+const INTENDED: [&str; 10] = [
     "$LOGNAME",
+    "$TMPDIR",
     "$USER",
     "CapBnd",
     "Max core file size",

@@ -66,7 +66,7 @@ class Output(TelemetryTest):
 
     def test_a_collector_that_hangs_blocks_no_agent_and_the_gap_is_counted(self):
         self.configure(endpoint=self.collector.url, signals="output")
-        self.shell("flood", "echo first; step flood; yes $(printf %01000d 0) | head -n 9500; echo last")
+        self.shell("flood", "echo first; step flood; yes $(printf %01000d 0) | head -n 35000; echo last")
         self.wait_for("flood", "first")
         lost_before = self.metric("lost_records", "output")
         self.collector.is_awake.clear()
@@ -76,7 +76,7 @@ class Output(TelemetryTest):
         self.wait_for("flood", "last")
         (gap,) = (one for one in self.collector.output("flood") if "quorate.lost_lines" in one.labels)
         lost = gap.labels["quorate.lost_lines"]
-        self.assertEqual(lost + len(self.collector.lines("flood")), 9502)
+        self.assertEqual(lost + len(self.collector.lines("flood")), 35002)
         self.assertIn(f"{lost} lines are missing", gap.body)
         until("the gap is counted", lambda: self.metric("lost_records", "output") == lost_before + lost)
 
