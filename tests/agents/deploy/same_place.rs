@@ -63,6 +63,7 @@ async fn a_restart_keeps_the_directory_without_its_leftovers_until_the_agent_is_
 async fn saves_after_a_restart_have_every_change_and_follow_the_new_settings() {
     let stage = Stage::with_processes(&["a", "b"]).await;
     let project = Project::new(&stage, "site");
+    project.write("quorate.toml", "files.exclude = ['later']");
     project.write("run.sh", "exec sleep 1000");
     deploy(&stage, "site").await;
     stage
@@ -76,14 +77,12 @@ async fn saves_after_a_restart_have_every_change_and_follow_the_new_settings() {
     stage.exec("site", "echo new > d/a; rm d/b; mv d-2 d/moved").await;
     // This one must not, because other files are saved from now on.
     stage
-        .ok("agent update site --set files.exclude=[scratch] --wait")
+        .ok("agent update site --set files.exclude=[other] --wait")
         .await;
-    stage.exec("site", "echo left > scratch").await;
+    stage.exec("site", "echo kept > later").await;
     stage.ok("agent migrate site").await;
-    let found = stage
-        .exec("site", "grep -r . d* notes | sort; ls scratch 2>/dev/null; true")
-        .await;
-    assert_eq!(found, "d/a:new\nd/moved/a:old\nnotes:old");
+    let found = stage.exec("site", "grep -r . d* later notes | sort").await;
+    assert_eq!(found, "d/a:new\nd/moved/a:old\nlater:kept\nnotes:old");
 }
 
 #[tokio::test(flavor = "multi_thread")]
