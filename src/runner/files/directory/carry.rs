@@ -109,7 +109,7 @@ impl Carrier {
         let replica = self.assignment.replica;
         let spec = order.spec.clone();
         blocking(move || move_files(&services, &home, replica, &spec, marker, plain)).await?;
-        *saver = Saver::default();
+        *saver = Saver::for_carried_files();
         Ok(next)
     }
 }

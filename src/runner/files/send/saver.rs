@@ -46,6 +46,8 @@ pub(crate) struct Saver {
     pub(super) tracked: Option<(PathBuf, Tracker)>,
     pub(super) pending: Option<Pending>,
     rests_until: Option<Instant>,
+    /// Whether it saves with the settings of the next spec, instead of the placement's own.
+    is_carried: bool,
 }
 
 /// One attempt to save a directory.
@@ -80,6 +82,14 @@ impl Saver {
         }
     }
 
+    /// For the last save of a placement whose files were carried over to the next spec.
+    pub(crate) fn for_carried_files() -> Self {
+        Self {
+            is_carried: true,
+            ..Self::default()
+        }
+    }
+
     /// For a cached directory whose previous placement has left its tracker.
     pub(crate) fn resumed(save: Checkpoint, parent: PathBuf, mut tracker: Tracker) -> Self {
         // The stamps are from the last save, so this also finds a change that has raised no event since then.
@@ -92,9 +102,9 @@ impl Saver {
         }
     }
 
-    /// Takes the tracker and its directory's parent, if its tree equals the returned save.
+    /// Takes the tracker and its directory's parent, if it follows the placement's own spec and its tree equals the returned save.
     pub(crate) fn take_saved(&mut self) -> Option<(Checkpoint, PathBuf, Tracker)> {
-        let ((Some(save), true), None) = (self.base, &self.pending) else {
+        let ((Some(save), true), None, false) = (self.base, &self.pending, self.is_carried) else {
             return None;
         };
         let (parent, mut tracker) = self
