@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::files::{changes::watch::Watcher, directory::parked::ParkedTrackers};
+use crate::files::changes::watch::Watcher;
 
 /// Directories that are read at a time. Each holds a thread, some megabytes and up to 64 open files.
 const CUTS: usize = 8;
@@ -22,7 +22,6 @@ const TURNS: usize = CUTS + TRANSFERS;
 /// The watcher and the concurrency limits that all state directories of a runner share.
 pub(crate) struct SaveServices {
     pub watcher: Arc<Watcher>,
-    pub parked: ParkedTrackers,
     pub turns: Semaphore,
     pub cuts: Semaphore,
     transfers: Semaphore,
@@ -34,7 +33,6 @@ impl Default for SaveServices {
     fn default() -> Self {
         Self {
             watcher: Arc::default(),
-            parked: ParkedTrackers::default(),
             turns: Semaphore::new(TURNS),
             cuts: Semaphore::new(CUTS),
             transfers: Semaphore::new(TRANSFERS),

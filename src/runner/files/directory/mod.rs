@@ -207,7 +207,7 @@ impl Directory {
             marker.flush_failed = old.flush_failed;
         }
         let mut tree = None;
-        let parked = &self.assignment.context.facilities.saves.parked;
+        let parked = &self.assignment.context.facilities.parked;
         let mut resumed = None;
         if let Some((save, tracker)) = cached.zip(parked.take(replica, cached, &entry, &order.spec)) {
             *saver = Saver::default();

@@ -67,7 +67,7 @@ impl Directory {
             return;
         };
         let replica = self.assignment.replica;
-        let all = &self.assignment.context.facilities.saves.parked;
+        let all = &self.assignment.context.facilities.parked;
         let later = all.clone();
         let expiry = tokio::spawn(async move {
             sleep(KEPT_FOR).await;
