@@ -59,7 +59,7 @@ impl ParkedTrackers {
 impl Directory {
     /// Leaves the tracker to the replica's next placement, if everything that it has seen is saved.
     pub(crate) async fn park(&self, spec: Arc<AgentSpec>) {
-        // Volumes and an image's directories are prepared anew at each start.
+        // Each start prepares volumes and the image's directories again, so their tracker cannot be reused.
         if spec.container.is_some() {
             return;
         }

@@ -227,7 +227,7 @@ impl Scanner {
     fn visit_children(&mut self, dir: &File, path: &Arc<Path>, check: Check) -> Result<(), ScanError> {
         self.watch.watch(dir, path);
         let names = self.scope.list(dir, path).map_err(failed(path))?;
-        // This passes over the whole subtree, so it compares bytes, which is several times faster than comparing components.
+        // This passes over the whole subtree, so it compares bytes instead of parsing path components.
         let prefix = path.join("").into_os_string();
         let below = self.draft.tree().after(path).map_while(|(entry, _)| {
             Some((
