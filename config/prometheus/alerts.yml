@@ -85,6 +85,24 @@ groups:
           summary: "The disk of container {{ $labels.container }} is full, so it gets no new agents."
           description: "Free up space or inodes on the disk of its runner's data directory."
 
+      - alert: QuorateFirewallFailed
+        expr: max by (job) (quorate_health_problems{check="firewalls"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          check: firewalls
+          summary: "A runner cannot close its agents' ports."
+          description: "`quorate cluster health` names the container, and its runner's log has the cause."
+
+      - alert: QuorateLinkBroken
+        expr: max by (job) (quorate_health_problems{check="links"} unless on (job, instance) quorate_has_quorum == 0) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          check: links
+          summary: "An agent has a link that leads nowhere."
+          description: "`quorate cluster health` names the link and the remedy."
+
       - alert: QuorateClockSkew
         expr: max by (job) (quorate_health_problems{check="clocks"}) > 0
         for: 5m

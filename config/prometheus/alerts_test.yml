@@ -152,6 +152,8 @@ tests:
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="dead_letters"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="retries"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="pools"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="firewalls"}', values: 0+0x4 1+0x20 0+0x5}
+      - {series: 'quorate_health_problems{job="quorate",instance="m1",check="links"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="engines"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="clocks"}', values: 0+0x4 1+0x20 0+0x5}
       - {series: 'quorate_health_problems{job="quorate",instance="m1",check="adoption"}', values: 0+0x4 1+0x20 0+0x5}
@@ -169,6 +171,8 @@ tests:
           - {labels: '{alertname="QuorateScheduleFailing",agent="report"}', value: 1}
           - {labels: '{alertname="QuorateScheduleMissingRuns",agent="nightly"}', value: 1}
           - {labels: '{alertname="QuorateContainerDiskFull",container="w1"}', value: 1}
+          - {labels: '{alertname="QuorateFirewallFailed"}', value: 1}
+          - {labels: '{alertname="QuorateLinkBroken"}', value: 1}
           - {labels: '{alertname="QuorateReplicasPending"}', value: 1}
           - {labels: '{alertname="QuorateAgentsFailed"}', value: 1}
           - {labels: '{alertname="QuorateDeadLetters"}', value: 1}

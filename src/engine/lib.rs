@@ -34,6 +34,7 @@ mod pools;
 mod project_network;
 mod seeds;
 mod services;
+mod shared_network;
 mod unsaved;
 mod watch;
 

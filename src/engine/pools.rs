@@ -10,6 +10,7 @@ use bollard::{
     query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions},
 };
 use serde_json::json;
+use tokio::sync::Mutex;
 use zeroize::Zeroizing;
 
 use super::{
@@ -24,7 +25,7 @@ const DENIED: &str = "the engine denies the request: allow it in its authorizati
 const PORT_TAKEN: &str = "a published port is in use on the engine's machine: stop the program that has it, or publish another port";
 const BAD_LAYER: &str =
     "the engine cannot unpack the image, so a layer may be damaged: rebuild and deploy it";
-const NO_SUBNET: &str = "the engine has no free subnet for the project's network: run `docker network prune`, or extend its `default-address-pools`";
+const NO_SUBNET: &str = "the engine has no free subnet for a new network: run `docker network prune`, or extend its `default-address-pools`";
 
 /// Why a pool's container is not there, or still is. It may have been done all the same.
 #[derive(Debug, thiserror::Error)]
@@ -201,7 +202,14 @@ impl PoolEngine {
     ) -> Result<(), PoolError> {
         let name = pool.member_name(number);
         if !self
-            .create(pool, &name, digest, login, &ProjectSite::default())
+            .create(
+                pool,
+                &name,
+                digest,
+                login,
+                &ProjectSite::default(),
+                &Mutex::default(),
+            )
             .await?
         {
             return Ok(());
@@ -218,6 +226,7 @@ impl PoolEngine {
         digest: &str,
         login: Option<&RegistryLogin>,
         site: &ProjectSite<'_>,
+        turn: &Mutex<()>,
     ) -> Result<bool, PoolError> {
         if let Some(found) = self.list(pool.id, Some(name)).await?.pop() {
             return match found.state.as_str() {
@@ -228,6 +237,9 @@ impl PoolEngine {
         let mut body = body(pool, &self.provide(digest, login).await?);
         self.keep_image(&pool.spec.image, digest).await;
         self.configure(&mut body, pool, site).await?;
+        if pool.spec.network.is_none() {
+            body.host_config.get_or_insert_default().network_mode = self.provide_shared_network(turn).await?;
+        }
         let options = CreateContainerOptionsBuilder::new().name(name).build();
         let step = Step::change("creating a container");
         let call = self.connection.docker.create_container(Some(options), body);

@@ -15,6 +15,7 @@ use tokio::sync::Mutex;
 use super::{
     connection::{error::CallError, timeouts::Step},
     pools::{PoolEngine, PoolError, of_making},
+    shared_network::bridge_options,
 };
 use crate::model::ContainerSpec;
 
@@ -112,8 +113,9 @@ impl PoolEngine {
     async fn create_internal_network(&self, name: &str, ipam: Option<Ipam>) -> Result<String, CallError> {
         let request = NetworkCreateRequest {
             name: name.to_owned(),
-            // The route to the managers and the published ports then stay on the image policy's network.
+            // The route to the managers and the published ports then stay on the container's first network.
             internal: Some(true),
+            options: Some(bridge_options()),
             ipam,
             ..Default::default()
         };

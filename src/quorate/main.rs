@@ -68,6 +68,12 @@ fn main() -> ExitCode {
     if first == process::hold::SUBCOMMAND {
         return ExitCode::from(process::hold::run());
     }
+    if first == quorate_model::FIREWALL_SUBCOMMAND {
+        let installed = quorate_runner::install_firewall();
+        let installed =
+            installed.inspect_err(|error| eprintln!("cannot install the firewall's rules: {error}"));
+        return ExitCode::from(installed.map_or(end::FAILED, |()| end::OK));
+    }
     if let Err(error) = machine::forbid_core_dumps() {
         eprintln!("quorate: cannot disable core dumps, so a crash may write keys to disk: {error}");
     }

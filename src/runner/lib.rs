@@ -35,6 +35,7 @@ mod hub;
 mod isolation;
 mod jobs;
 mod liveness;
+mod ports;
 mod process;
 mod streams;
 
@@ -48,7 +49,7 @@ use std::{
 use quorate_archive::{self as archive, save_format};
 use quorate_http as http;
 use quorate_model as model;
-use quorate_runtime::{backoff, config, dns, machine, otlp, rate_limit, task, wire};
+use quorate_runtime::{backoff, config, dns, interfaces, machine, otlp, rate_limit, task, wire};
 use quorate_security::{self as security, admission, probe};
 use tokio::{
     task::JoinError,
@@ -82,7 +83,10 @@ use self::{
     liveness::{fence::Fence, lease::Lease},
     streams::connections::StreamConnections,
 };
-pub use self::{bundles::cache::remove_bundles, connection::pace, error::RunnerError, process::exec};
+pub use self::{
+    bundles::cache::remove_bundles, connection::pace, error::RunnerError,
+    ports::firewall::install as install_firewall, process::exec,
+};
 use crate::{
     config::RunnerConfig,
     model::{
@@ -127,6 +131,7 @@ pub async fn run_with_shim(
     let mut runner = Runner::new(&config, shim, &held).inspect_err(|error| last_words.say(error))?;
     let _reaper = runner.facilities.spawner.reaper();
     let _export = runner.facilities.export.start();
+    let _firewall = AbortOnDropHandle::new(spawn_boxed(runner.facilities.firewall.clone().watch()));
     runner.shutdown = shutdown.clone();
     let leaving = ShutdownDrain::after(
         shutdown,
@@ -240,6 +245,7 @@ impl Runner {
             spawner: facilities.spawner.clone(),
             separation: facilities.separation.clone(),
             other_path: facilities.other_path.clone(),
+            firewall: facilities.firewall.state.subscribe(),
             boot: about.boot,
             declared: config.capabilities.clone(),
             machine: config.machine.clone(),

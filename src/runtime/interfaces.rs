@@ -86,6 +86,14 @@ pub fn default_address() -> Option<LocalAddress> {
         .or_else(|| addresses.iter().find(is_plausible).cloned())
 }
 
+/// An address of this family that is not a loopback address.
+pub fn any_address(is_ipv6: bool) -> Option<IpAddr> {
+    stable()
+        .into_iter()
+        .map(|one| one.ip)
+        .find(|ip| ip.is_ipv6() == is_ipv6)
+}
+
 /// A stable address of an interface: `preferred` if it is one, or else another of the same family.
 pub fn address_of(interface: &str, preferred: IpAddr) -> Option<IpAddr> {
     let own = stable()

@@ -33,6 +33,7 @@ pub mod backup;
 mod browser;
 mod bundle;
 mod certificates;
+mod cookie;
 mod error;
 pub mod files;
 mod invitation;

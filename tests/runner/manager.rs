@@ -11,7 +11,7 @@ use quorate_model::{
     session::{FromManager, FromRunner, Hello, MAX_FRAME_BYTES, PROTOCOL},
 };
 use quorate_runtime::{
-    config::{Address, RunnerConfig, SecretString},
+    config::{Address, AgentsConfig, RunnerConfig, SecretString},
     wire,
 };
 use quorate_security::{self as security, JoinToken, Trust};
@@ -53,6 +53,11 @@ impl Manager {
             name: "box-1".into(),
             managers: vec![self.address.clone()],
             join_token: Some(SecretString::new(self.token.to_string())),
+            // Tests share the machine's network, whose firewall they must leave alone.
+            agents: AgentsConfig {
+                firewall: false,
+                ..AgentsConfig::default()
+            },
             ..RunnerConfig::default()
         }
     }

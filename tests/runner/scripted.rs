@@ -16,7 +16,7 @@ use quorate_model::{
 };
 use quorate_runner::{RunnerError, run_with_shim};
 use quorate_runtime::{
-    config::{Address, RunnerConfig, SecretString},
+    config::{Address, AgentsConfig, RunnerConfig, SecretString},
     wire::{FramedReader, FramedWriter},
 };
 use quorate_security::{self as security, Ca, JoinToken, PeerIdentity};
@@ -78,6 +78,11 @@ impl Cluster {
             name: "box-1".into(),
             managers: managers.iter().map(|m| m.address.clone()).collect(),
             join_token: Some(SecretString::new(self.token.to_string())),
+            // Tests share the machine's network, whose firewall they must leave alone.
+            agents: AgentsConfig {
+                firewall: false,
+                ..AgentsConfig::default()
+            },
             ..RunnerConfig::default()
         }
     }

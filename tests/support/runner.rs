@@ -47,8 +47,15 @@ impl Runner {
         // A restarted runner begins with an empty log.
         File::create(&log).unwrap();
         let mut command = Command::new(program);
+        // Tests share the machine's network, whose firewall they must leave alone.
         command
-            .args(["runner", "--name", name, "--data-dir"])
+            .args([
+                "runner",
+                "--set=agents.firewall=false",
+                "--name",
+                name,
+                "--data-dir",
+            ])
             .arg(dir.join(name));
         more(&mut command);
         let child = Process::spawn_logged(&mut command, &log);

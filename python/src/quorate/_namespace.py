@@ -15,7 +15,7 @@ INPUT_PREFIX = "QUORATE_INPUT_PREFIX"
 # The fields of a spec that name an object. `*` stands for each entry of a list or a map.
 NAMES = (
     "name secrets.*.name configs.*.name affinity.*.agent anti_affinity.*.agent depends_on.*.agent expose.signature.secret "
-    "expose.signature.verify_token allow.call.* container.project container.secrets.* container.networks.*"
+    "expose.signature.verify_token allow.call.* links.*.agent container.project container.secrets.* container.networks.*"
 )
 TOPICS = "subscribe.* allow.read.*"
 

@@ -206,7 +206,7 @@ fn browser_providers(state: &state::State) -> Vec<SsoProvider> {
     let rules: Vec<&SsoRuleSpec> = state
         .sso_rules()
         .map(|rule| &rule.spec)
-        .filter(|spec| spec.browser)
+        .filter(|spec| spec.browser && !spec.is_for_callers())
         .collect();
     let clients = distinct(rules.iter().map(|spec| (&spec.issuer, &spec.audience)));
     let providers = clients.into_iter().map(|(issuer, client_id)| {

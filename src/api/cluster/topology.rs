@@ -12,7 +12,9 @@ use axum::{
 
 use crate::{
     App, Routes,
-    api_types::{AgentNode, ContainerNode, EngineNode, ManagerEdge, ManagerNode, NetworkNode, Topology},
+    api_types::{
+        AgentLink, AgentNode, ContainerNode, EngineNode, ManagerEdge, ManagerNode, NetworkNode, Topology,
+    },
     consensus::Status,
     http::Problem,
     model::{Container, ContainerId, Engine, EngineId, ManagerId, Neighbours, Placement, RoundTrip},
@@ -163,8 +165,23 @@ fn draw(
                 container_node(state, container, session)
             })
             .collect(),
+        links: agent_links(state).collect(),
         unanswered,
     }
+}
+
+pub(super) fn agent_links(state: &state::State) -> impl Iterator<Item = AgentLink> {
+    state.linking_agents().flat_map(move |agent| {
+        agent.spec.links.iter().map(move |link| AgentLink {
+            from: agent.spec.name.clone(),
+            to: link.agent.clone(),
+            port: link.port,
+            problem: state
+                .link_target(agent, link)
+                .err()
+                .map(|error| error.to_string()),
+        })
+    })
 }
 
 /// The networks that registered containers are connected to, of each engine and by name.

@@ -29,7 +29,10 @@ use crate::{
         proxy::{Outbound, Tunnel},
         quota::QuotaPermit,
     },
-    model::{Agent, AgentId, Container, Name, ProxyChoice, ProxyError, Scope, StreamService, TokenId},
+    model::{
+        Agent, AgentId, Container, Name, ProxyChoice, ProxyError, Role, Scope, StreamService, TokenId,
+        hub::HubErrorKind,
+    },
     request::{context::RequestContext, quotas, resource::Named},
     security::Action,
     session::Destination,
@@ -154,6 +157,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
 ///
 /// Connects to a port in the replica's container. Send `Upgrade: tcp`; after the response, the connection carries the raw TCP
 /// stream. In a container that it shares with other namespaces, a scoped token reaches only the ports in the agent's spec.
+/// A caller token reaches those ports of an agent that exposes `tcp`, or that it names in full and that is not exposed.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/port-forward", tag = "agents",
     operation_id = "agents.port_forward", security(("token" = ["operator"])),
     params(
@@ -171,7 +175,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
         (status = 503, description = "`no_session`: the runner is not connected; `stream_failed`: the runner could not be reached"),
     ))]
 pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Result<Response, Problem> {
-    let call = app.admit_scoped(request, Action::Write).await?;
+    let call = app.admit_scoped(request, Action::Connect).await?;
     let name: Name = call.name_in(Agent::AT)?;
     let params = call.params(&["replica", "port"])?;
     let port: Option<NonZeroU16> = params.parse("port", "a port from 1 to 65535")?;
@@ -182,6 +186,11 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
     let tunnel = Tunnel::of(&call.parts)?;
     let scope = &call.caller.scope;
     let find = |state: &state::State| {
+        if call.caller.role == Role::Caller {
+            let port = port.map(NonZeroU16::get);
+            check_caller_token(state, &call.caller, &name)?;
+            return Destination::for_tcp(state, &name, ProxyChoice { port, ..choice });
+        }
         let declared = port.filter(|_| !may_reach_any_port(state, scope, &name));
         let choice = ProxyChoice {
             port: declared.map(NonZeroU16::get),
@@ -202,6 +211,25 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
     let note = app.note_request(&call, "agents.port_forward", Some(&peer.name));
     app.proxied().note(&call, Way::Tunnel, &peer.name, note).await?;
     Ok(tunnel.open(stream, &peer, while_welcome(app, call.caller, destination, place)))
+}
+
+/// Checks that a caller token may connect to an agent. The refusal does not reveal whether that exists.
+///
+/// A pattern such as `*` was meant for the gateway, so it covers only the agents that expose `tcp`. No token reaches an agent that is
+/// exposed over HTTP, because it could then pose as any other caller.
+fn check_caller_token(state: &state::State, caller: &Caller, name: &Name) -> Result<(), ProxyError> {
+    let agent = state.find_agent_in(&caller.scope, name).map(|agent| &agent.spec);
+    let patterns = state.token(caller.token).and_then(|token| token.scope.as_ref());
+    let is_allowed = agent.zip(patterns).is_some_and(|(spec, scope)| {
+        scope.agents.iter().any(|pattern| match &spec.expose {
+            Some(_) => spec.exposes_tcp() && pattern.matches(&spec.name),
+            None => pattern.as_str() == spec.name.as_str(),
+        })
+    });
+    let why = "a caller token may connect only to an agent that it names in full and that is not exposed, or to one that exposes `tcp`";
+    is_allowed
+        .then_some(())
+        .ok_or_else(|| HubErrorKind::Forbidden.because(why).into())
 }
 
 /// Whether a port need not be in the agent's spec. A scope must be able to run a command there, and to have the containers to itself.
@@ -243,6 +271,11 @@ async fn reach(
     let place = quotas::share(&app.quotas().proxied, caller, 1, "proxied requests")?;
     let (streams, consensus) = (app.streams(), app.consensus());
     let (stream, destination) = match agent {
+        Some(agent) if caller.role == Role::Caller => {
+            streams
+                .reach_agent(consensus, StreamService::Tcp, agent, find)
+                .await?
+        }
         Some(agent) => {
             streams
                 .reach_agent(consensus, StreamService::Proxy, agent, find)
@@ -267,8 +300,12 @@ impl TargetStream {
 
 /// Ends when a call must not go on.
 async fn while_welcome(app: App, caller: Caller, destination: Destination, _place: QuotaPermit) {
-    let may_go_on =
-        |state: &state::State| app.still_welcome(&caller, state) && !destination.is_superseded(state);
+    let may_go_on = |state: &state::State| {
+        app.still_welcome(&caller, state)
+            && !destination.is_superseded(state)
+            && (caller.role != Role::Caller
+                || check_caller_token(state, &caller, &destination.peer.name).is_ok())
+    };
     while may_go_on(&app.consensus().objects()) {
         tokio::select! {
             () = sleep(LOOK) => {}

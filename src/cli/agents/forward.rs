@@ -60,7 +60,15 @@ fn ports(text: &str) -> Result<Ports, &'static str> {
 impl Forward {
     /// Goes on until the process is ended.
     pub async fn run(&self, client: &Client) -> Result<(), CliError> {
-        let name = client.agent(&self.name).await?.name;
+        let name = match client.agent(&self.name).await {
+            // A caller token may not read the agent, so a connection shows whether it may use it.
+            Err(error) if error.status() == Some(403) => {
+                let port = self.ports.first().and_then(|ports| ports.there);
+                drop(client.port_forward(&self.name, self.replica, port).await?);
+                self.name.clone()
+            }
+            agent => agent?.name.to_string(),
+        };
         let mut listening = Vec::new();
         for Ports { here, there } in &self.ports {
             let failed = |error| {

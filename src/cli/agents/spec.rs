@@ -126,7 +126,7 @@ pub struct SpecArgs {
     #[arg(long)]
     pub(crate) at_least_once: bool,
     /// Publish the agent on the gateway, with the protocol that it speaks
-    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook", "keys"])]
+    #[arg(long, value_name = "PROTOCOL", value_parser = ["http", "mcp", "mcp-stdio", "a2a", "webhook", "keys", "tcp"])]
     pub(crate) expose: Option<String>,
     /// Publish the agent for callers without a token; an admin must allow that with `quorate gateway allow`
     #[arg(long)]
@@ -134,6 +134,9 @@ pub struct SpecArgs {
     /// Also serve the agent at this host name; an admin must allow it with `quorate gateway allow-host` (repeatable)
     #[arg(long, value_name = "HOST")]
     pub(crate) host: Vec<String>,
+    /// Reach another agent over TCP: `db:5432` sets $DB_HOST and $DB_PORT, which other variables can use as `${DB_PORT}` (repeatable)
+    #[arg(long, value_name = "AGENT[:PORT]", value_parser = forms::link)]
+    pub(crate) link: Vec<Value>,
     /// Time between the stop signal and SIGKILL, such as 30s
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) stop_grace: Option<u64>,
@@ -245,6 +248,7 @@ impl SpecArgs {
                 None => adding(list, json!({"name": one})),
             }));
         }
+        patches.extend(self.link.iter().map(|link| adding("links", link.clone())));
         for (list, given) in [
             ("subscribe", &self.subscribe),
             ("allow.send", &self.allow_send),

@@ -3,7 +3,7 @@
 use crate::{
     CliError,
     client::types::{ContainerNode, EngineNode, ManagerNode, Topology},
-    model::{EngineId, RoundTrip},
+    model::{EngineId, RoundTrip, text::escaped},
     output::{Output, or_dash, print_lines, word},
 };
 
@@ -51,6 +51,23 @@ fn drawn(topology: &Topology) -> String {
     {
         lines.push("\ncontainers without an engine".to_owned());
         draw_containers(&mut lines, topology, None);
+    }
+    if !topology.links.is_empty() {
+        lines.push("\nlinks".to_owned());
+    }
+    for (last, link) in ends(&topology.links) {
+        let port = link.port.map(|port| format!(":{port}")).unwrap_or_default();
+        let problem = link
+            .problem
+            .as_deref()
+            .map(|why| format!(" fails: {}", escaped(why)))
+            .unwrap_or_default();
+        lines.push(format!(
+            "{} {} -> {}{port}{problem}",
+            branch(last),
+            link.from,
+            link.to
+        ));
     }
     lines.push(String::new());
     lines.join("\n")
@@ -180,6 +197,7 @@ mod tests {
         };
         let topology = Topology {
             revision: 9,
+            links: Vec::new(),
             leader: Some(1),
             managers: vec![manager(1, true, vec![edge]), manager(2, false, vec![])],
             engines: vec![EngineNode {

@@ -3,6 +3,7 @@
 use crate::{
     CliError,
     client::types::ContainerView,
+    model::FirewallState,
     model::HostInfo,
     output::{Output, Row, bytes, or_dash, word},
 };
@@ -47,7 +48,7 @@ impl Row for Fact {
 }
 
 /// What a runner found when it looked at its container.
-fn facts(found: &HostInfo) -> [Fact; 9] {
+fn facts(found: &HostInfo) -> [Fact; 10] {
     let limited = |all: String, limit: Option<String>| match limit {
         Some(limit) => format!("{all}, limited to {limit}"),
         None => all,
@@ -82,6 +83,14 @@ fn facts(found: &HostInfo) -> [Fact; 9] {
             match &found.other_path {
                 Some(path) => format!("in {path}, so a move changes their paths"),
                 None => "at the same paths as in other containers".into(),
+            },
+        ),
+        Fact(
+            "agents' ports",
+            match found.firewall.map(FirewallState::gap) {
+                Some(None) => "closed unless published".into(),
+                Some(Some(why)) => format!("open to the container's network, because {why}"),
+                None => "unknown, because the runner or the cluster is older than 0.5".into(),
             },
         ),
     ]
@@ -131,7 +140,8 @@ mod tests {
                 "python3 3.11.2, sh",
                 "-",
                 "-",
-                "at the same paths as in other containers"
+                "at the same paths as in other containers",
+                "unknown, because the runner or the cluster is older than 0.5"
             ]
         );
         found.separation = Isolation {

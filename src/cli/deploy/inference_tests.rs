@@ -309,10 +309,7 @@ fn a_working_directory_rules_out_the_launcher() {
         line(&specs_of(&[("app.py", code)], &flags).unwrap()[0])
     };
     assert_eq!(inferred(FLASK, ""), "python3 app.py");
-    assert_eq!(
-        inferred(FASTAPI, ""),
-        "uvicorn app:app --host 0.0.0.0 --port 8000"
-    );
+    assert!(inferred(FASTAPI, "").contains(r#"--host "${QUORATE_LISTEN_HOST:-127.0.0.1}" --port 8000"#));
     assert!(inferred(FASTAPI, " --expose http").contains("--uds"));
 }
 

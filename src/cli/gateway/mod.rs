@@ -1,6 +1,7 @@
 //! `quorate gateway`, and the URL that other commands show for an exposed agent.
 
 mod certificates;
+mod tcp;
 
 use std::{fmt::Display, time::Duration};
 
@@ -14,7 +15,7 @@ use crate::{
         types::{ExposedAgent, GatewayListener},
     },
     model::{
-        AgentSpec, CertificateState, ExposeAuth, GatewayPolicy, HostName, HostPattern, NamePattern,
+        AgentSpec, CertificateState, Cidr, ExposeAuth, GatewayPolicy, HostName, HostPattern, NamePattern,
         text::escaped,
     },
     output::{Row, or_dash, print_lines, word},
@@ -59,6 +60,28 @@ pub enum GatewayCommand {
         /// Patterns as `gateway status` shows them
         #[arg(required = true, value_name = "PATTERN")]
         patterns: Vec<HostPattern>,
+    },
+    /// Allow agents to take raw TCP connections with `--expose tcp`; these carry no token
+    AllowTcp {
+        /// Agent names, each with at most one `*`; the agents need not exist yet
+        #[arg(required = true, value_name = "PATTERN")]
+        patterns: Vec<NamePattern>,
+        /// Accept clients only from these networks, such as 10.0.0.0/8, in place of the earlier ones (repeatable) [default: the earlier
+        /// ones, or else all]
+        #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+        from: Vec<Cidr>,
+    },
+    /// Remove patterns that `allow-tcp` added; their connections are reset
+    DisallowTcp {
+        /// Patterns as `gateway status` shows them
+        #[arg(required = true, value_name = "PATTERN")]
+        patterns: Vec<NamePattern>,
+    },
+    /// Set the range from which agents with `--expose tcp` get their ports; an agent outside it gets a new port
+    TcpPorts {
+        /// Up to 1,000 ports; the range is 7500-7599 until you set one
+        #[arg(value_name = "FIRST-LAST", value_parser = tcp::range)]
+        range: (u16, u16),
     },
     /// List the HTTPS certificates that the cluster orders, with their expiry and their problems
     Certificates(Listing),
@@ -125,6 +148,15 @@ pub(super) async fn run(context: &Context, verb: GatewayCommand) -> Result<(), C
         GatewayCommand::Disallow { patterns } => change_policy(context, public, &patterns, false).await,
         GatewayCommand::AllowHost { patterns } => change_policy(context, hosts, &patterns, true).await,
         GatewayCommand::DisallowHost { patterns } => change_policy(context, hosts, &patterns, false).await,
+        GatewayCommand::AllowTcp { patterns, from } => {
+            edit_policy(context, |policy| tcp::allow(policy, patterns, &from)).await
+        }
+        GatewayCommand::DisallowTcp { patterns } => {
+            edit_policy(context, |policy| tcp::disallow(policy, &patterns)).await
+        }
+        GatewayCommand::TcpPorts { range } => {
+            edit_policy(context, |policy| tcp::set_ports(policy, range)).await
+        }
         GatewayCommand::Certificates(listing) => {
             let fetch = async |page: &Page| client.gateway_certificates(page).await;
             listing.show(output, Labelled::Not, fetch).await
@@ -172,10 +204,9 @@ fn describe(policy: &GatewayPolicy) -> String {
         ),
     };
     let hosts: Vec<_> = policy.hosts.iter().flatten().map(ToString::to_string).collect();
-    match hosts.is_empty() {
-        true => public,
-        false => format!("{public}; hosts that agents may use: {}", hosts.join(", ")),
-    }
+    let hosts = (!hosts.is_empty()).then(|| format!("hosts that agents may use: {}", hosts.join(", ")));
+    let clauses = [Some(public), hosts, policy.tcp.as_ref().map(tcp::describe)];
+    Vec::from_iter(clauses.into_iter().flatten()).join("; ")
 }
 
 fn public(policy: &mut GatewayPolicy) -> &mut Vec<NamePattern> {
@@ -193,20 +224,33 @@ async fn change_policy<P: Clone + PartialEq + Display>(
     patterns: &[P],
     allow: bool,
 ) -> Result<(), CliError> {
+    edit_policy(context, |policy| {
+        let list = list(policy);
+        if let Some(pattern) = patterns.iter().find(|one| !allow && !list.contains(one)) {
+            return Err(unknown_pattern(pattern));
+        }
+        for pattern in patterns {
+            list.retain(|known| known != pattern);
+            list.extend(allow.then(|| pattern.clone()));
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn unknown_pattern(pattern: &dyn Display) -> CliError {
+    let next = "remove a pattern that `quorate gateway status` shows";
+    CliError::usage(format!("the gateway's policy has no pattern `{pattern}`"), next)
+}
+
+/// Changes the policy, unless someone else changes it meanwhile.
+async fn edit_policy(
+    context: &Context,
+    edit: impl FnOnce(&mut GatewayPolicy) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let gateway = context.client.gateway().await?;
     let mut policy = gateway.policy;
-    let list = list(&mut policy);
-    if let Some(pattern) = patterns.iter().find(|one| !allow && !list.contains(one)) {
-        let next = "remove a pattern that `quorate gateway status` shows";
-        return Err(CliError::usage(
-            format!("the gateway's policy has no pattern `{pattern}`"),
-            next,
-        ));
-    }
-    for pattern in patterns {
-        list.retain(|known| known != pattern);
-        list.extend(allow.then(|| pattern.clone()));
-    }
+    edit(&mut policy)?;
     let changed = context
         .client
         .set_gateway_policy(&policy, Condition::Version(gateway.version))

@@ -7,21 +7,19 @@ use serde_json::{Value, json};
 
 use super::{Prefix, Rule};
 use crate::{
-    model::{AgentSpec, ContainerSpec},
+    model::{AgentSpec, ContainerSpec, INPUT_PREFIX},
     terminal::error::CliError,
 };
 
-/// Tells the runner the prefix, so that the program can use its names without it: for files, and in the local API.
-pub(crate) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
-
 /// The fields that name an object. `*` stands for each entry of a list or a map.
-const OF_SPEC: [(&str, Rule); 12] = [
+const OF_SPEC: [(&str, Rule); 13] = [
     ("name", Prefix::name),
     ("secrets.*.name", Prefix::name),
     ("configs.*.name", Prefix::name),
     ("affinity.*.agent", Prefix::name),
     ("anti_affinity.*.agent", Prefix::name),
     ("depends_on.*.agent", Prefix::name),
+    ("links.*.agent", Prefix::name),
     ("expose.signature.secret", Prefix::name),
     ("expose.signature.verify_token", Prefix::name),
     ("subscribe.*", Prefix::topic),

@@ -82,7 +82,7 @@ pub struct ExposedAgent {
     pub protocol: ExposeProtocol,
     /// The authentication that its spec requests.
     pub auth: ExposeAuth,
-    /// The URL to give to clients, at the first manager that has a gateway; null if none has.
+    /// The URL to give to clients, at the first manager that has a gateway; null if none has. For `tcp` it is `tcp://HOST:PORT`.
     pub url: Option<String>,
     /// The URL on the agent's own host name; null unless a domain is configured.
     pub host_url: Option<String>,

@@ -222,7 +222,10 @@ async fn carry_out(
                 return Ok(Some(PoolStep::ClaimVolumes(number)));
             }
             let (name, site) = (pool.member_name(number), state.project_site(pool, number));
-            if !engine.create(pool, &name, &image, login.as_ref(), &site).await? {
+            if !engine
+                .create(pool, &name, &image, login.as_ref(), &site, turn)
+                .await?
+            {
                 return Ok(None);
             }
             if !pool.members.get(&number).is_some_and(|one| one.is_prepared) {

@@ -21,6 +21,7 @@ use tokio::time::sleep;
 
 use super::{
     archive::Upload,
+    firewall,
     inside::{InsideError, Run, RunningContainer, of_end},
     install_dir::{InstallDir, install_dirs},
     resident::runner_in,
@@ -150,7 +151,16 @@ pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Sta
                 .into(),
         ));
     }
-    bring(inside, request, owner, dirs).await
+    // Only a root runner gives its agents the users that the rules need. If they are missing, it reports its ports as open.
+    let closed = async {
+        if owner == 0
+            && firewall::is_needed(&found)
+            && let Err(error) = firewall::install(&inside, &found, &request.program).await
+        {
+            tracing::warn!(container = %request.name, %error, "cannot install the firewall, so the ports of its agents are open");
+        }
+    };
+    tokio::join!(bring(inside.clone(), request, owner, dirs), closed).0
 }
 
 /// Copies the binary into the first directory that takes it.
@@ -375,7 +385,7 @@ async fn last_words(inside: &RunningContainer, data: &str) -> Option<String> {
 }
 
 /// Enough of an engine's id to tell its containers apart.
-fn short(container: &str) -> String {
+pub(super) fn short(container: &str) -> String {
     container.chars().take(12).collect()
 }
 

@@ -2,6 +2,7 @@
 
 pub mod adopt;
 pub(super) mod archive;
+mod firewall;
 pub(super) mod holder;
 pub(super) mod inside;
 mod install_dir;

@@ -213,6 +213,8 @@ pub(crate) struct Network {
     pub scope: Option<String>,
     pub internal: Option<bool>,
     #[serde(deserialize_with = "few")]
+    pub options: Option<Texts>,
+    #[serde(deserialize_with = "few")]
     pub labels: Option<Texts>,
 }
 

@@ -25,6 +25,25 @@ const SILENT: Duration = Duration::from_secs(300);
 /// For the caller to take what a target has said before its connection broke. A stream that is cut loses what was not read.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// The time limits of one kind of connection.
+#[derive(Clone, Copy)]
+struct Patience {
+    stalled: Duration,
+    silent: Duration,
+    linger: Duration,
+    /// How long the caller's bytes are discarded after the target has stopped reading.
+    discard: Duration,
+}
+
+impl Patience {
+    const CALL: Self = Self {
+        stalled: STALLED,
+        silent: SILENT,
+        linger: LINGER,
+        discard: STALLED,
+    };
+}
+
 enum Broke {
     Reading(io::Error),
     Writing(io::Error),
@@ -38,7 +57,7 @@ pub async fn splice(
     caller: impl AsyncRead + AsyncWrite,
     target: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
-    splice_within(caller, target, STALLED, SILENT).await
+    splice_within(caller, target, Patience::CALL).await
 }
 
 /// Like [`splice`], for a caller that enforces the agent's own timeout.
@@ -46,22 +65,47 @@ pub async fn splice_for_gateway(
     caller: impl AsyncRead + AsyncWrite,
     target: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
-    splice_within(caller, target, GATEWAY_IDLE, GATEWAY_IDLE).await
+    let patience = Patience {
+        stalled: GATEWAY_IDLE,
+        silent: GATEWAY_IDLE,
+        discard: GATEWAY_IDLE,
+        ..Patience::CALL
+    };
+    splice_within(caller, target, patience).await
+}
+
+/// Like [`splice`], for a connection that may be idle for days. A failure reaches the caller quickly, so that it can reconnect.
+pub async fn splice_lasting(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let patience = Patience {
+        stalled: Duration::MAX,
+        silent: Duration::MAX,
+        linger: Duration::from_millis(100),
+        discard: LINGER,
+    };
+    splice_within(caller, target, patience).await
 }
 
 async fn splice_within(
     caller: impl AsyncRead + AsyncWrite,
     target: impl AsyncRead + AsyncWrite,
-    stalled: Duration,
-    silent: Duration,
+    patience: Patience,
 ) -> io::Result<()> {
+    let Patience {
+        stalled,
+        silent,
+        linger,
+        discard,
+    } = patience;
     let ((mut from_caller, to_caller), (from_target, to_target)) = (split(caller), split(target));
     let moved = Notify::new();
     let up = async {
         let mut carried = carry(&mut from_caller, to_target, &moved, stalled).await;
         if matches!(&carried, Err(Broke::Writing(error)) if error.kind() != io::ErrorKind::TimedOut) {
             // A server may answer and close before it has read all. The other direction says how it ended.
-            carried = timeout(stalled, carry(&mut from_caller, sink(), &moved, stalled))
+            carried = timeout(discard, carry(&mut from_caller, sink(), &moved, stalled))
                 .await
                 .unwrap_or(carried);
         }
@@ -72,7 +116,7 @@ async fn splice_within(
             Ok(()) => Ok(()),
             Err(Broke::Writing(error)) => Err(error),
             Err(Broke::Reading(error)) => {
-                tokio::time::sleep(LINGER).await;
+                tokio::time::sleep(linger).await;
                 Err(error)
             }
         }

@@ -87,6 +87,8 @@ impl<K: Hash + Eq> Drop for Counted<K> {
 pub(super) enum Client {
     All,
     Anonymous,
+    /// The clients of all agents that expose `tcp`.
+    Tcp,
     Caller(CallerId),
     Source(IpAddr),
 }
@@ -195,6 +197,15 @@ impl Limits {
             self.total,
             "calls in flight",
         )
+    }
+
+    /// Counts a raw TCP connection as an anonymous call. These may be idle for days, so they leave half of that share to websites.
+    pub fn begin_connection(&self, address: IpAddr) -> Result<(Permit, Counted<Client>), Problem> {
+        self.charge(None, address)?;
+        let all = self.calls.take(Client::Tcp, self.total.div_ceil(4));
+        let all =
+            all.ok_or_else(|| Problem::new(Code::Overloaded, "the gateway has too many TCP connections"))?;
+        Ok((self.begin_call(&Caller::Anonymous, address)?, all))
     }
 
     /// Counts a connection of a caller. Half of all connections stay available to clients that have shown no credential.

@@ -4,6 +4,7 @@
 //!  request ─> site ─> access ─┬─> http, mcp, a2a ─> balancer ─> pooled connection ─> runner ─> replica
 //!           (which   (who may ├─> webhook, keys ─> hub
 //!            agent)   call it) └─> directory
+//!  connection to the port of an agent that exposes `tcp` ─> policy ─> runner ─> replica
 //! ```
 //!
 //! Guarantees:
@@ -42,7 +43,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::FutureExt;
-use tokio::{runtime::Handle, time::Instant};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tracing::Instrument;
 
@@ -50,7 +51,6 @@ use self::{
     access::Caller,
     forward::{AnsweredBy, OnStop},
     limits::{CountedBody, Limits, Permit},
-    listener::Visitor,
     site::Site,
     traffic::access_log::Entry,
 };
@@ -60,7 +60,7 @@ pub use self::{
 };
 use crate::{
     consensus::{Consensus, SharedRead},
-    http::{Code, Problem, proxy::IdleTimer, semantics, workers::Workers},
+    http::{Code, Problem, proxy::IdleTimer, workers::Workers},
     hub::Hub,
     model::{Agent, Cidr, Expose, ExposeAffinity, ExposeProtocol, GatewayAddress, GatewayHosts},
     oidc::Verifier,
@@ -128,6 +128,8 @@ struct Gateway {
     valid_jwts: Arc<recent::Recent<bool>>,
     confirm: SharedRead,
     health: Arc<health::Health>,
+    /// Why a port for raw TCP is not open.
+    tcp_problem: watch::Sender<Option<String>>,
     /// The runtime of the rest of the manager.
     manager: Handle,
     stopping: CancellationToken,
@@ -174,6 +176,7 @@ impl Gateway {
             paths: Default::default(),
             confirm: SharedRead::default(),
             health: Arc::new(health::Health::new()),
+            tcp_problem: watch::Sender::default(),
             manager: Handle::current(),
             stopping,
         }
@@ -193,14 +196,10 @@ impl Gateway {
             paths: Default::default(),
             confirm: SharedRead::default(),
             health: self.health.clone(),
+            tcp_problem: self.tcp_problem.clone(),
             manager: self.manager.clone(),
             stopping: self.stopping.clone(),
         }
-    }
-
-    fn site(&self, request: &Request, visitor: &Visitor) -> Result<Site, Problem> {
-        let state = self.deps.consensus.objects();
-        Site::of(request, &self.settings.address, visitor.is_secure(), &state)
     }
 
     /// Runs a task on the manager's runtime. Connections that it opens are shared with the manager, and so must not be driven by
@@ -220,77 +219,11 @@ impl Gateway {
         let read = async move { gateway.confirm.up_to_date(&gateway.deps.consensus).await.is_ok() };
         self.on_manager(read).await == Some(true)
     }
-
-    async fn answer(self: &Arc<Self>, mut request: Request, visitor: &Visitor) -> Result<Response, Problem> {
-        let client = site::client_address(&request, visitor.source, &self.settings.trusted_proxies);
-        // Before the header is removed, which would hide a second one.
-        let head = semantics::check_head(&request);
-        let mut credential = access::take_credential(&mut request, &self.deps.consensus.objects());
-        let mut verified = self.authenticate(credential.as_ref(), client).await?;
-        head?;
-        let mut site = self.site(&request, visitor);
-        // The host may have been given to an agent through another manager a moment ago.
-        if site.as_ref().is_err_and(|problem| problem.is(Code::Misdirected)) && self.catch_up().await {
-            site = self.site(&request, visitor);
-        }
-        let mut site = site?;
-        if site.agent.is_none() && request.uri().path() == health::PATH {
-            return Ok(self.health.probe(&self.deps));
-        }
-        self.health.note_request();
-        if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
-            return Ok(preflight);
-        }
-        if let Some(metadata) = access::metadata(&self.deps.consensus.objects(), &site, &request) {
-            return Ok(metadata);
-        }
-        let mut verdict =
-            access::authorize(&self.deps.consensus.objects(), &site, &request, verified.clone());
-        // The token, the rule or the agent may have been created through another manager a moment ago.
-        if verdict.is_err() && self.catch_up().await {
-            site = self.site(&request, visitor)?;
-            if let Some(metadata) = access::metadata(&self.deps.consensus.objects(), &site, &request) {
-                return Ok(metadata);
-            }
-            if credential.is_none() {
-                credential = access::take_credential(&mut request, &self.deps.consensus.objects());
-            }
-            verified = self.verify(credential.as_ref()).await;
-            verdict = access::authorize(&self.deps.consensus.objects(), &site, &request, verified.clone());
-        }
-        // A page's link to `/` means its own root. A request with an invalid credential must get its 401.
-        let is_astray = verdict.is_err() || site.agent.is_none() && access::wants_page(request.headers());
-        let known = verified.ok().flatten();
-        if is_astray && credential.is_some() == known.is_some() {
-            let (state, caller) = (self.deps.consensus.objects(), known.unwrap_or_default());
-            if let Some(redirect) = prefix::back_to_page(&state, &site, &caller, &request) {
-                return Ok(redirect);
-            }
-        }
-        let (caller, agent) =
-            verdict.map_err(|refusal| refusal.problem(&self.deps.consensus.objects(), &site, &request))?;
-        visitor.identify(&self.limits, &caller)?;
-        let permit = Arc::new(self.limits.begin_call(&caller, client)?);
-        let Some((expose, agent)) = agent.and_then(|agent| Some((*agent.spec.expose.clone()?, agent))) else {
-            return directory::list(&self.deps.consensus.objects(), &site, &caller, &request);
-        };
-        let call = Call {
-            gateway: self.clone(),
-            agent,
-            expose,
-            caller,
-            site,
-            client,
-            permit,
-        };
-        let span =
-            tracing::debug_span!("call", agent = %call.agent.spec.name, method = %request.method(), %client);
-        Ok(call.serve(request).instrument(span).await)
-    }
 }
 
 impl Call {
-    async fn serve(self, request: Request) -> Response {
+    /// `session` is the cookie for a browser that has just signed in.
+    async fn serve(self, request: Request, session: Option<HeaderValue>) -> Response {
         let (began, version) = (Instant::now(), request.version());
         Entry::identify(&self, &request);
         let response = match access::check_origin(&self, request.headers()) {
@@ -300,6 +233,13 @@ impl Call {
                 let answered = idle.suspend(self.expose.timeout(), dispatched).await;
                 let mut response = answered.into_response();
                 access::share(&mut response, shared_with);
+                let headers = response.headers_mut();
+                access::protect_cookies(headers);
+                headers.extend(session.map(|cookie| (header::SET_COOKIE, cookie)));
+                // A shared cache cannot tell from a cookie that the response needed a credential.
+                if self.caller.is_ambient() && !self.site.has_prefix {
+                    headers.append(header::CACHE_CONTROL, HeaderValue::from_static("private"));
+                }
                 response
             }
             Err(problem) => problem.into_response(),
@@ -339,6 +279,7 @@ impl Call {
             ExposeProtocol::A2a => Box::pin(a2a::serve(self, request)).await,
             ExposeProtocol::Keys => Box::pin(keys::serve(self, request)).await,
             ExposeProtocol::Webhook => Box::pin(webhook::serve(self, request)).await,
+            ExposeProtocol::Tcp => Err(Problem::new(Code::NotFound, "the agent is not exposed over HTTP")),
         }
     }
 

@@ -13,14 +13,18 @@ use axum::{
 use tokio::time::timeout;
 
 use super::{
-    Call,
-    access::Caller,
+    Call, Settings,
+    access::{Caller, is_navigation},
     balancer::Pin,
     forward::{AnsweredBy, OnStop},
     recent::fingerprint,
     site::Site,
 };
-use crate::{http::proxy::AmbiguousRedirect, model::ExposeProtocol, state::State};
+use crate::{
+    http::proxy::AmbiguousRedirect,
+    model::{Expose, ExposeProtocol, Name},
+    state::State,
+};
 
 /// The time limit for finding out whether an agent has a path.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,17 +53,62 @@ pub(super) fn back_to_page(
     below(name, request.uri())
 }
 
+/// Redirects a request that another agent would take below the prefix of the page that made it. A form that posts to `/api/login`
+/// must not give its password to an agent named `api`. A link may lead to another agent.
+///
+/// The page's agent may be private, and browsers send its password only below its prefix. So it need not be known to exist.
+pub(super) fn to_agent_of_page(
+    state: &State,
+    site: &Site,
+    caller: &Caller,
+    request: &Request,
+) -> Option<Response> {
+    let (name, _) =
+        page_of(site, request).filter(|(name, _)| site.has_prefix && site.agent.as_deref() != Some(name))?;
+    let is_link = request.method() == Method::GET && is_navigation(request);
+    let knows_prefix = state.exposed_agent(name).is_some_and(|agent| {
+        let is_exact =
+            |expose: &Expose| expose.protocol != ExposeProtocol::Http || expose.adds_prefix == Some(true);
+        agent.spec.expose.as_deref().is_some_and(is_exact) && caller.may_call(state, &agent.spec)
+    });
+    below(name, request.uri()).filter(|_| !is_link && !knows_prefix)
+}
+
+/// Redirects a browser from `/NAME/` to the agent's own host, if there is a domain. Pages below prefixes share one origin, so each
+/// could read the others. It does not depend on whether the agent exists.
+pub(super) fn to_own_host(settings: &Settings, site: &Site, request: &Request) -> Option<Response> {
+    let domain = settings
+        .address
+        .domain
+        .as_deref()
+        .filter(|_| site.has_prefix && is_navigation(request))?;
+    let name: Name = site.agent.as_deref()?.parse().ok()?;
+    // No certificate would cover such a host.
+    if name.contains(if settings.uses_acme { '_' } else { '.' }) && site.scheme == "https" {
+        return None;
+    }
+    let port = site.authority.get(site.host().len()..)?;
+    let rest = request.uri().path_and_query()?.as_str().get(1 + name.len()..)?;
+    let slash = if rest.starts_with('/') { "" } else { "/" };
+    redirect(format!("{}://{name}.{domain}{port}{slash}{rest}", site.scheme))
+}
+
 /// The agent's name and the rest of the URL of the page that made a request, if that is a page of this host.
 fn page_of<'a>(site: &Site, request: &'a Request) -> Option<(&'a str, &'a str)> {
     let page = request.headers().get(header::REFERER)?.to_str().ok()?;
     page.strip_prefix(&site.origin())?
         .strip_prefix('/')?
         .split_once('/')
+        .filter(|(name, _)| name.parse::<Name>().is_ok())
 }
 
 /// A redirect to the same path and query below an agent's prefix.
 fn below(name: &str, uri: &Uri) -> Option<Response> {
-    let to = HeaderValue::try_from(format!("/{name}{}", uri.path_and_query()?)).ok()?;
+    redirect(format!("/{name}{}", uri.path_and_query()?))
+}
+
+fn redirect(to: String) -> Option<Response> {
+    let to = HeaderValue::try_from(to).ok()?;
     let headers = [
         (header::LOCATION, to),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),

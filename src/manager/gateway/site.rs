@@ -74,6 +74,14 @@ impl Site {
         format!("{}://{}", self.scheme, self.authority)
     }
 
+    /// The host in the request, in lower case and without the port.
+    pub fn host(&self) -> String {
+        let authority = Authority::try_from(self.authority.as_str());
+        authority
+            .map(|authority| authority.host().to_ascii_lowercase())
+            .unwrap_or_default()
+    }
+
     /// Whether a request's path is the root of its agent.
     pub fn is_root(&self, path: &str) -> bool {
         let before = 1 + usize::from(self.has_prefix);

@@ -35,6 +35,8 @@ pub struct JwtCaller {
     pub expires_at: Timestamp,
     /// One entry for each accepting rule, sorted by the rule's name.
     pub grants: Vec<CallerGrant>,
+    /// The random id of the browser's session, if its cookie stands in for the JWT.
+    pub session: Option<u128>,
 }
 
 /// The access that one rule gives to a caller.
@@ -84,6 +86,7 @@ pub(super) fn decide(jwt: &Jwt<'_>, state: &State) -> Result<JwtCaller, JwtError
         name: jwt.claims.display_name(),
         expires_at: jwt.expires_at,
         grants,
+        session: None,
     })
 }
 

@@ -56,6 +56,25 @@ impl Fetch<'_> {
         fetched.map_err(|_| format!("it did not respond within {TIMEOUT:?}"))?
     }
 
+    /// Sends a form to one of the issuer's endpoints, and returns the body of its response.
+    pub async fn post(&self, url: Url, form: &[(&str, &str)]) -> Result<Vec<u8>, String> {
+        let exchange = async {
+            let request = self
+                .client(&url)
+                .await?
+                .post(url)
+                .header(header::ACCEPT, "application/json");
+            let response = request
+                .form(form)
+                .send()
+                .await
+                .map_err(|error| error_chain(&error))?;
+            read(response).await.map_err(|error| error.why)
+        };
+        let done = timeout(TIMEOUT, exchange).await;
+        done.map_err(|_| format!("it did not respond within {TIMEOUT:?}"))?
+    }
+
     async fn metadata_and_keys(&self) -> Result<(IssuerMetadata, KeySet), FetchError> {
         let location = IssuerMetadata::location(self.issuer);
         let mut response = self.get(&location).await?;

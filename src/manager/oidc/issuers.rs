@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     command::SsoCommand,
-    model::{IssuerMetadata, Revision, SsoRuleSpec, issuer_url},
+    model::{IssuerMetadata, Revision, SsoRuleSpec},
     state::State,
     task::spawn_boxed,
     telemetry::SSO_KEY_FETCHES,
@@ -42,6 +42,8 @@ const COOLDOWN: Duration = Duration::from_secs(5);
 pub(super) struct Issuer {
     url: String,
     current: Mutex<CurrentKeys>,
+    /// The discovery document of the last successful fetch.
+    metadata: Mutex<Option<Arc<IssuerMetadata>>>,
     /// The lock is held during a fetch, so concurrent requests share one.
     last_fetch: Arc<tokio::sync::Mutex<Option<LastFetch>>>,
 }
@@ -106,16 +108,7 @@ impl Verifier {
             ));
         }
         if rule.browser {
-            let (Some(authorization), Some(token)) =
-                (&metadata.authorization_endpoint, &metadata.token_endpoint)
-            else {
-                return Err(unusable(
-                    "it has no endpoints for signing in with a browser".into(),
-                ));
-            };
-            issuer_url(&rule.issuer, authorization)
-                .and(issuer_url(&rule.issuer, token))
-                .map_err(unusable)?;
+            metadata.browser_endpoints(&rule.issuer).map_err(unusable)?;
         }
         Ok(fetched)
     }
@@ -152,6 +145,17 @@ impl Verifier {
             })
         });
         Arc::clone(issuer)
+    }
+
+    /// The discovery document of an issuer that a rule names.
+    pub(super) async fn metadata(&self, url: &str) -> Result<Arc<IssuerMetadata>, String> {
+        let issuer = self.issuer(url);
+        if lock(&issuer.metadata).is_none() {
+            self.refresh(Arc::clone(&issuer), COOLDOWN).await;
+        }
+        let metadata = lock(&issuer.metadata).clone();
+        metadata
+            .ok_or_else(|| "its discovery document cannot be fetched; the manager's log has the cause".into())
     }
 
     /// Verifies a JWT whose issuer a rule names, and returns the keys that it used.
@@ -218,7 +222,8 @@ impl Verifier {
     async fn update(&self, issuer: &Issuer) -> Result<(), Duration> {
         let ca = root_certificates(&self.state(), &issuer.url);
         match self.fetch(&issuer.url, &ca).await {
-            Ok((_, fetched)) => {
+            Ok((metadata, fetched)) => {
+                *lock(&issuer.metadata) = Some(Arc::new(metadata));
                 lock(&issuer.current).replace(Arc::clone(&fetched.keys), fetched.replaces);
                 // Waiting requests must not depend on a quorum.
                 let verifier = self.clone();
@@ -257,7 +262,7 @@ impl Verifier {
 }
 
 /// The root certificates of all rules that name an issuer.
-fn root_certificates(state: &State, issuer: &str) -> String {
+pub(super) fn root_certificates(state: &State, issuer: &str) -> String {
     let rules = state.sso_rules().filter(|rule| rule.spec.issuer == issuer);
     rules
         .filter_map(|rule| rule.spec.ca.as_deref())

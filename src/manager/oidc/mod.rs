@@ -6,8 +6,9 @@
 //! Anyone can send a JWT, so the work for one is bounded: its size is limited, the cheap checks come first, and an unknown key
 //! causes at most one fetch in a few seconds. Keys are recorded in the state, so verification continues while an issuer is down.
 //!
-//! The browser's part of a sign-in is in `cli`. This module sees only the resulting JWT.
+//! For a sign-in at the API, the browser's part is in `cli`, and this module sees only the resulting JWT.
 
+mod browser;
 mod callers;
 mod claims;
 mod crypto;
@@ -29,12 +30,12 @@ use std::{
 };
 
 use futures::future::join;
-use tokio::time::sleep;
+use tokio::{sync::Semaphore, time::sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+pub(crate) use self::{browser::code_in, callers::CallerGrant, callers::JwtCaller, callers::is_caller_jwt};
 use self::{callers::CallerCache, issuers::Issuer};
-pub(crate) use self::{callers::CallerGrant, callers::JwtCaller, callers::is_caller_jwt};
 pub use self::{jwt::JwtError, jwt::MAX_JWT_BYTES, rules::check_rule, sign_in::SignIn};
 use crate::{
     command::{Command, Principal, SsoCommand},
@@ -60,6 +61,7 @@ struct Shared {
     issuers: Mutex<BTreeMap<String, Arc<Issuer>>>,
     callers: CallerCache,
     refusal_log: Mutex<TokenBucket>,
+    exchanges: Semaphore,
 }
 
 impl fmt::Debug for Verifier {
@@ -77,6 +79,7 @@ impl Verifier {
             issuers: Mutex::default(),
             callers: CallerCache::default(),
             refusal_log: Mutex::new(TokenBucket::full(refusal::LOG_RATE)),
+            exchanges: Semaphore::new(browser::EXCHANGES),
         }));
         spawn_boxed(shutdown.run_until_cancelled_owned(verifier.clone().maintain()));
         verifier

@@ -143,8 +143,8 @@ fn check_access(rule: &SsoRuleSpec) -> Result<(), String> {
             format!("a rule for callers needs 1 to {MAX_VALUES} names or patterns in `agents`"),
         )?;
         require(
-            rule.namespaces.is_empty() && rule.token_seconds.is_none() && !rule.browser,
-            "callers get no token, so `namespaces`, `token_seconds` and `browser` do not apply: limit them with `agents`",
+            rule.namespaces.is_empty() && (rule.browser || rule.token_seconds.is_none()),
+            "callers get no token, so `namespaces` does not apply, and `token_seconds` only with `browser`: limit them with `agents`",
         )
     } else {
         require(

@@ -11,7 +11,7 @@ use crate::{
 /// Something that a spec uses, and that a namespace's settings can allow.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum NamespaceGrant {
-    /// A name prefix in `subscribe`, `allow` or `depends_on`.
+    /// A name prefix in `subscribe`, `allow`, `links` or `depends_on`.
     Reach(String),
     /// An entry of `expose.hosts`.
     Host(HostName),
@@ -66,6 +66,7 @@ impl AgentSpec {
     pub fn namespace_grants(&self) -> Vec<NamespaceGrant> {
         let mut names: Vec<&str> = self.subscribe.iter().map(TopicPattern::as_str).collect();
         names.extend(self.depends_on.iter().map(|one| one.agent.as_str()));
+        names.extend(self.links.iter().map(|one| one.agent.as_str()));
         let mut grants = vec![NamespaceGrant::Priority(self.priority)];
         if let Some(allow) = &self.allow {
             names.extend(allow.call.iter().map(|one| one.as_str()));
@@ -108,6 +109,7 @@ impl Agent {
         let mut spec = (*self.spec).clone();
         spec.subscribe.retain(|one| !self.has_lost_reach(one.as_str()));
         spec.depends_on.retain(|one| !self.has_lost_reach(&one.agent));
+        spec.links.retain(|one| !self.has_lost_reach(&one.agent));
         if let Some(allow) = &mut spec.allow {
             allow.call.retain(|one| !self.has_lost_reach(one.as_str()));
             allow.read.retain(|one| !self.has_lost_reach(one.as_str()));

@@ -11,6 +11,8 @@ pub enum Action {
     Write,
     /// Changes who is part of the cluster, and whom it believes: managers, tokens, engines, snapshots.
     Admin,
+    /// Connects to an agent. The handler limits a caller token to the agents that it names.
+    Connect,
 }
 
 impl Role {
@@ -20,7 +22,7 @@ impl Role {
         match (self, action) {
             (Role::Admin, _) => true,
             (Role::Operator, Action::Read | Action::Write) => true,
-            (Role::Viewer, Action::Read) => true,
+            (Role::Viewer, Action::Read) | (Role::Operator | Role::Caller, Action::Connect) => true,
             (Role::Operator | Role::Viewer | Role::Agent | Role::Caller, _) => false,
         }
     }

@@ -32,11 +32,11 @@ pub struct SsoRuleSpec {
     /// Whether a viewer may also read the logs of agents.
     #[serde(default)]
     pub logs: bool,
-    /// The lifetime of the token. The default is 12 hours with `browser`, and one hour without.
+    /// The lifetime of the token, or of a browser's session at the gateway. The default is 12 hours with `browser`, and one hour without.
     #[serde(default)]
     #[schema(minimum = 1, maximum = 2592000)]
     pub token_seconds: Option<u64>,
-    /// Whether `quorate login --sso` offers this issuer and client id to people.
+    /// Whether people sign in with this issuer and client id: through `quorate login --sso`, or with the role `caller` at the gateway.
     #[serde(default)]
     pub browser: bool,
     /// The scopes that a client requests from the issuer, such as `groups`. A browser adds `openid`, and by default `email` and
@@ -44,7 +44,7 @@ pub struct SsoRuleSpec {
     #[serde(default)]
     #[schema(max_items = 16)]
     pub scopes: Vec<String>,
-    /// The client secret, for an issuer that requires one from desktop applications. Anyone who can reach the API can read it.
+    /// The client secret, if the issuer requires one. Anyone who can reach the API can read it, unless the role is `caller`.
     #[serde(default)]
     #[schema(max_length = 512)]
     pub public_client_secret: Option<String>,

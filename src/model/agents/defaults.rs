@@ -58,7 +58,17 @@ const DEFAULTS: &[SafeDefault] = &[
         add: |spec| spec.trust_prefix = spec.trust_prefix.or(Some(false)),
         inherit: |spec, current| spec.trust_prefix = spec.trust_prefix.or(current.trust_prefix),
     },
+    SafeDefault {
+        since: 5,
+        flag: "--set 'publish=[]'",
+        add: close_ports,
+        inherit: |spec, current| current.publish.iter().for_each(|_| close_ports(spec)),
+    },
 ];
+
+fn close_ports(spec: &mut AgentSpec) {
+    spec.publish.get_or_insert_default();
+}
 
 fn keep_files(spec: &mut AgentSpec) {
     // Only one of two overlapping copies would be saved, and a standby starts before its files could be restored.

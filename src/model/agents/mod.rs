@@ -11,6 +11,7 @@ pub(super) mod health;
 mod jobs;
 pub(super) mod placement;
 pub(super) mod policy;
+pub(super) mod ports;
 pub(super) mod replicas;
 pub(super) mod report;
 pub(super) mod rollout;

@@ -195,6 +195,19 @@ pub enum RunnerCall {
     },
     /// Asks whether a job's restart has been counted, and may go ahead. If so, the answer is [`CallResponse::Recorded`].
     CheckAttempt { placement: PlacementId, restarts: u32 },
+    /// Carries one connection of a link, after the answer `Result<(), ProxyError>`.
+    Link {
+        placement: PlacementId,
+        /// The link's position in the spec of that placement.
+        index: usize,
+    },
+}
+
+impl RunnerCall {
+    /// Whether it needs the runner's session. Calls to other agents continue without one.
+    pub fn needs_session(&self) -> bool {
+        !matches!(self, Self::Proxy | Self::Link { .. })
+    }
 }
 
 /// A manager's response to a [`RunnerCall`].

@@ -192,6 +192,9 @@ impl Command {
                 _ => 5,
             },
             Self::Cluster(ClusterCommand::Finalize { .. }) => 1,
+            Self::Cluster(ClusterCommand::SetGatewayPolicy { policy, .. }) if policy.tcp.is_some() => 5,
+            // An older manager would offer this client, and its secret, to `quorate login`.
+            Self::Sso(SsoCommand::PutRule { spec, .. }) if spec.browser && spec.is_for_callers() => 5,
             Self::Agent(AgentCommand::Report { reports, .. }) if reports.iter().any(|one| one.needs_v5()) => {
                 5
             }

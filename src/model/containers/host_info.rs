@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
-    Isolation, Resources,
+    FirewallState, Isolation, Resources,
     encoding::named::named,
     primitives::text::{is_plain, sanitize},
 };
@@ -108,6 +108,9 @@ pub struct HostInfo {
     /// container then changes their paths. Absent otherwise, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_path: Option<String>,
+    /// Whether the runner closes its agents' ports. Absent for a runner older than 0.5, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firewall: Option<FirewallState>,
 }
 
 named!(
@@ -124,7 +127,8 @@ named!(
         "machine",
         "set_aside",
         "disk_full",
-        "other_path"
+        "other_path",
+        "firewall"
     ]
 );
 
@@ -305,6 +309,7 @@ mod tests {
             set_aside: None,
             disk_full: false,
             other_path: None,
+            firewall: None,
         }
     }
 
@@ -320,6 +325,7 @@ mod tests {
             set_aside: Some("a\nb".into()),
             disk_full: true,
             other_path: None,
+            firewall: None,
             number: u64::MAX,
             kernel: format!("6.1\u{1b}[2J{}", "x".repeat(1 << 20)),
             cpus: u32::MAX,

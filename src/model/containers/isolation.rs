@@ -41,3 +41,35 @@ impl Isolation {
         held.map(|(_, words)| words).collect()
     }
 }
+
+// Stored in logs and snapshots: add new variants at the end.
+/// Whether a container's runner closes the ports of its agents.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FirewallState {
+    /// Only the runner and the replica itself can connect to a port that is not published.
+    Active,
+    /// The agents do not have users of their own, by which the firewall could tell them apart.
+    SharedUsers,
+    /// The runner may not install rules, and no engine has installed them for it.
+    Unavailable,
+    /// `agents.firewall` is false in the runner's configuration.
+    Disabled,
+    /// The runner should have rules, and cannot install them.
+    Failed,
+}
+
+impl FirewallState {
+    /// Why the ports are open, unless they are closed.
+    pub fn gap(self) -> Option<&'static str> {
+        match self {
+            Self::Active => None,
+            Self::SharedUsers => Some("its agents do not have their own users"),
+            Self::Unavailable => Some("its runner lacks CAP_NET_ADMIN"),
+            Self::Disabled => Some("`agents.firewall` is false in its runner's configuration"),
+            Self::Failed => {
+                Some("its runner cannot install the nftables table `inet quorate`; its log has the cause")
+            }
+        }
+    }
+}

@@ -7,6 +7,15 @@ use utoipa::ToSchema;
 
 use crate::{encoding::schema::text_schema, primitives::text::sanitize};
 
+/// The network of the containers that Quorate creates, unless their pool names another. They cannot reach each other on it.
+pub const SHARED_NETWORK: &str = "quorate";
+
+/// The start of the names of the bridges that Quorate creates. Firewalls that know Docker already allow `br-*`.
+pub const BRIDGE_PREFIX: &str = "br-qr-";
+
+/// The subcommand of `quorate` that installs the firewall's rules in its network namespace.
+pub const FIREWALL_SUBCOMMAND: &str = "install-firewall";
+
 /// The longest name or id of a network, in bytes.
 const MAX_NAME: usize = 128;
 

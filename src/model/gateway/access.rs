@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{ExposeAuth, ExposeProtocol, WebhookSignature};
-use crate::{AgentSpec, PublishedPort};
+use crate::{AgentSpec, CheckKind, PublishedPort};
 
 /// A way in which a spec admits callers that its predecessor kept out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +14,10 @@ pub enum WiderAccess {
     NoSignature,
     /// Other machines can connect to a port that was closed to them.
     PublishedPort,
+    /// The same for a port in `publish`.
+    OpenPort,
+    /// The gateway accepts raw TCP connections, which have no token.
+    Tcp,
 }
 
 impl PublishedPort {
@@ -35,7 +39,7 @@ impl AgentSpec {
     fn is_public(&self) -> bool {
         self.expose
             .as_ref()
-            .is_some_and(|one| one.auth == ExposeAuth::None)
+            .is_some_and(|one| one.auth == ExposeAuth::None && one.protocol != ExposeProtocol::Tcp)
     }
 
     fn signature(&self) -> Option<&WebhookSignature> {
@@ -51,7 +55,10 @@ impl AgentSpec {
         let is_webhook = self.exposed_as() == Some(ExposeProtocol::Webhook);
         let drops_signature = current.signature().is_some() && self.signature().is_none();
         let is_new = |port: &PublishedPort| !port.is_covered_by(current.published_ports());
+        let is_closed = |port: &u16| current.publish.as_ref().is_some_and(|open| !open.contains(port));
         let all = [
+            (WiderAccess::OpenPort, self.published().iter().any(is_closed)),
+            (WiderAccess::Tcp, self.exposes_tcp() && !current.exposes_tcp()),
             (WiderAccess::NoToken, self.is_public() && !current.is_public()),
             (
                 WiderAccess::NoSignature,
@@ -72,6 +79,15 @@ impl AgentSpec {
         if let Some(container) = &mut self.container {
             let earlier = current.published_ports();
             container.publish.retain(|port| port.is_covered_by(earlier));
+        }
+        if let Some((publish, open)) = self.publish.as_mut().zip(current.publish.as_ref()) {
+            publish.retain(|port| open.contains(port));
+        }
+        if self.exposes_tcp() && !current.exposes_tcp() {
+            self.expose = None;
+            // A health check without a port needs `expose`.
+            self.health
+                .take_if(|check| check.port == 0 && matches!(check.kind, CheckKind::Http | CheckKind::Tcp));
         }
         let Some(expose) = &mut self.expose else { return };
         if expose.protocol == ExposeProtocol::Webhook && expose.signature.is_none() {

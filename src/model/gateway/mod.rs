@@ -3,9 +3,10 @@
 mod access;
 mod certificate;
 mod hosts;
+mod policy;
 mod signature;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,10 +17,11 @@ pub use self::certificate::{ACME_ACCOUNT, HostCertificate, MAX_CERTIFICATES};
 pub use self::{
     certificate::{AcmeChallenge, CertificateState, IssuedCertificate, OrderFailure},
     hosts::{HostError, HostName, HostPattern},
+    policy::{GatewayPolicy, GatewaySettings, TcpPolicy, TcpRule},
     signature::{SignatureScheme, WebhookSignature},
 };
 use crate::{
-    AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, Revision, SpecError, encoding::named::named,
+    AgentKind, AgentSpec, ChangePolicy, Name, NamePattern, SpecError, encoding::named::named,
     hub::AddressPattern,
 };
 
@@ -52,6 +54,8 @@ pub enum ExposeProtocol {
     Webhook,
     /// Each `POST` becomes a durable request to the key in its path, and returns the reply. It requires `keyed`.
     Keys,
+    /// Any protocol over TCP, on a port of its own. Clients show no token, so the gateway's policy must allow it for the agent.
+    Tcp,
 }
 
 impl ExposeProtocol {
@@ -60,7 +64,7 @@ impl ExposeProtocol {
         match self {
             Self::Http | Self::Keys => "/",
             Self::Mcp | Self::McpStdio => "/mcp",
-            Self::A2a | Self::Webhook => "",
+            Self::A2a | Self::Webhook | Self::Tcp => "",
         }
     }
 }
@@ -192,6 +196,19 @@ impl AgentSpec {
         self.exposed_as() == Some(ExposeProtocol::Keys)
     }
 
+    /// Whether the gateway gives it a port of its own, and passes connections on unchanged.
+    pub fn exposes_tcp(&self) -> bool {
+        self.exposed_as() == Some(ExposeProtocol::Tcp)
+    }
+
+    /// Whether the gateway sends HTTP requests to this port, or with `None` to the default one. The server there relies on their
+    /// `Quorate-Caller`, which a raw connection could forge.
+    pub fn serves_gateway_at(&self, port: Option<u16>) -> bool {
+        self.takes_gateway_calls()
+            && !self.exposes_tcp()
+            && port.is_none_or(|port| self.ports.first() == Some(&port))
+    }
+
     /// Whether a process is ready only once the gateway can connect to it. An agent that exposes keys need not listen.
     pub fn must_listen(&self) -> bool {
         self.takes_gateway_calls() && !self.exposes_keys()
@@ -264,6 +281,10 @@ impl AgentSpec {
                 "a header name in `expose` must be 1 to 64 letters, digits and `-`",
             ),
             (
+                !self.exposes_tcp() || expose.hosts.is_empty() && expose.origins.is_empty(),
+                "`expose.hosts` and `expose.origins` are for HTTP: remove them, because `tcp` is reached by its port",
+            ),
+            (
                 !self.is_bridged() || self.ports.is_empty(),
                 "an `mcp-stdio` server listens on no port: remove `ports`, or set `expose.protocol` to `mcp`",
             ),
@@ -294,45 +315,6 @@ pub struct CallerScope {
 
 named!(CallerScope, omit & []);
 
-/// The cluster's rules for the gateway, which an admin sets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self", deny_unknown_fields)]
-pub struct GatewayPolicy {
-    /// The agents that may set `expose.auth` to `none`.
-    #[schema(max_items = 64)]
-    pub public: Vec<NamePattern>,
-    /// The host names that agents may have in `expose.hosts`. If a new policy leaves this out, the current patterns stay.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(max_items = 64)]
-    pub hosts: Option<Vec<HostPattern>>,
-}
-
-named!(GatewayPolicy, omit & []);
-
-impl GatewayPolicy {
-    /// Whether an agent of this name may be called without a token.
-    pub fn allows_public(&self, agent: &Name) -> bool {
-        self.public.iter().any(|pattern| pattern.matches(agent))
-    }
-
-    /// Whether an agent may have this host name.
-    pub fn allows_host(&self, host: &HostName) -> bool {
-        self.hosts.iter().flatten().any(|pattern| pattern.matches(host))
-    }
-}
-
-/// The gateway's policy, as the state stores it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub struct GatewaySettings {
-    /// The policy.
-    pub policy: Arc<GatewayPolicy>,
-    /// The revision of its last change, or 0 if it was never set.
-    pub version: Revision,
-}
-
-named!(GatewaySettings, omit & []);
-
 /// Where callers reach one manager's gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayAddress {
@@ -358,6 +340,11 @@ impl GatewayAddress {
     /// The URL of an agent below the gateway's host.
     pub fn agent_url(&self, agent: &Name, protocol: ExposeProtocol) -> String {
         format!("{}/{agent}{}", self.url(), protocol.entry_path())
+    }
+
+    /// The URL of one of the gateway's ports for raw TCP.
+    pub fn tcp_url(&self, port: u16) -> String {
+        format!("tcp://{}:{port}", self.host())
     }
 
     /// The URL of an agent on its own host name, if a domain is configured.

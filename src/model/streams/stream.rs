@@ -25,6 +25,10 @@ pub enum StreamService {
     Usage(PlacementId),
     /// Connects to the Docker Engine at the runner's `engine.socket`. The stream has no idle limit, because events may be rare.
     Engine,
+    /// The same as `Proxy`, for another agent's link. The stream has no idle limit, and the target does not see a loopback address.
+    Link(ProxyTarget),
+    /// The same as `Link`, for an outside client. These streams count against the gateway's limit.
+    Tcp(ProxyTarget),
 }
 
 /// The resource usage of a placement's processes.
@@ -40,9 +44,14 @@ impl StreamService {
         matches!(self, Self::Proxy(_) | Self::Call(_))
     }
 
+    /// Whether it carries a connection that may stay open for days, so that no drain waits for it.
+    pub fn is_lasting(self) -> bool {
+        matches!(self, Self::Link(_) | Self::Tcp(_))
+    }
+
     /// Whether it carries a call to a program. Such a stream may finish after its session has closed.
     pub fn is_call(self) -> bool {
-        self.is_proxied() || matches!(self, Self::Gateway(_))
+        self.is_proxied() || self.is_lasting() || matches!(self, Self::Gateway(_))
     }
 }
 

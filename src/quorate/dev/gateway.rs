@@ -33,7 +33,13 @@ pub(super) async fn open(dir: &DataDir) -> io::Result<()> {
         let gateway = client.gateway().await?;
         if gateway.version == 0 {
             client
-                .set_gateway_policy(&GatewayPolicy { public, hosts: None }, Condition::Any)
+                .set_gateway_policy(
+                    &GatewayPolicy {
+                        public,
+                        ..GatewayPolicy::default()
+                    },
+                    Condition::Any,
+                )
                 .await?;
         }
         Ok::<_, ClientError>(gateway.listeners.into_iter().next())

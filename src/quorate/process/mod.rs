@@ -21,7 +21,10 @@ mod upgrade;
 use std::{future::Future, io, path::Path, sync::Arc};
 
 use futures::future::LocalBoxFuture;
-use nix::sys::prctl::set_dumpable;
+use nix::sys::{
+    prctl::set_dumpable,
+    resource::{Resource, getrlimit, setrlimit},
+};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
@@ -131,6 +134,10 @@ fn run_runner(config: RunnerConfig) -> u8 {
     }
     if let Err(code) = begin(&config.logs) {
         return code;
+    }
+    // The limits on links and calls must be reached first. Agents inherit this, so it is not raised to the maximum.
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, soft.max(hard.min(16_384)), hard);
     }
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(RUNNER_THREADS);

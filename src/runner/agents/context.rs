@@ -22,6 +22,7 @@ use crate::{
     isolation::{gpus::Gpus, groups::Groups, level::Isolator, limits::Cgroups, user_db::UserDb, view::View},
     liveness::lease::Lease,
     model::{ContainerId, EngineUrl, KEPT_FILES_ROOT, PlacementId, Resources},
+    ports::{firewall::Firewall, links::LinkServices},
     process::{
         exec,
         handle::{Launch, Spawner},
@@ -58,6 +59,8 @@ pub(crate) struct RunnerServices {
     pub export: Arc<OutputExport>,
     pub hub: HubLink,
     pub proxy: Proxy,
+    pub firewall: Arc<Firewall>,
+    pub links: LinkServices,
     /// The Docker Engine that this runner offers.
     pub engine: Option<EngineUrl>,
     /// The number of dropped output bytes that have not been reported to a manager yet.
@@ -118,6 +121,8 @@ impl RunnerServices {
             view,
             other_path,
             bundles: BundleCache::open(dirs.agents.join(BUNDLES_DIR), separation.told.own_users),
+            firewall: Arc::new(Firewall::new(config.agents.firewall, separation.told.own_users)),
+            links: LinkServices::default(),
             separation,
             visits: Visits::default(),
             users: registers.then_some(in_container).and_then(UserDb::open),

@@ -39,6 +39,7 @@ impl Lifecycle<'_> {
         mut fenced: impl Future<Output = ()> + Unpin,
     ) -> ProcessEnd {
         let (actor, every) = (self.actor, spec.checkpoint.unwrap_or_default().every_seconds);
+        endpoint.draining.cancel();
         let mut drained = pin!(actor.drain(endpoint, spec, self.stop_policy().grace));
         let exited = loop {
             tokio::select! {
@@ -53,6 +54,7 @@ impl Lifecycle<'_> {
                 }
             }
         };
+        endpoint.stopping.cancel();
         cues.wanted.send_replace(Some(CheckpointReason::Last));
         let end = match exited {
             None => self.stop("stopping as requested", fenced).await,
@@ -105,7 +107,7 @@ impl Actor {
     async fn drain(&self, endpoint: &Endpoint, spec: &AgentSpec, grace: Duration) {
         // Calls get the grace in every stop, even without a manager.
         let within_grace = async {
-            if spec.sleeps() || spec.takes_gateway_calls() {
+            if spec.sleeps() || spec.takes_gateway_calls() || endpoint.has_links() {
                 endpoint.drain(grace, &self.context.exiting).await;
             }
         };

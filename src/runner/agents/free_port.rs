@@ -25,7 +25,7 @@ fn last_ephemeral_port() -> Option<u16> {
 }
 
 /// Blocks.
-pub(super) fn find() -> io::Result<u16> {
+pub(crate) fn find() -> io::Result<u16> {
     let bind = |port: u16| {
         Ok(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?
             .local_addr()?

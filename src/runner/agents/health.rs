@@ -7,11 +7,11 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use tokio_util::either::Either;
 
-use super::readiness::GatewayProbe;
+use super::{lifecycle::Lifecycle, readiness::GatewayProbe};
 use crate::{
     blocking,
+    liveness::boot_instant::BootInstant,
     model::{
         CheckKind, HealthCheck,
         text::{quote_output, sanitize},
@@ -21,11 +21,14 @@ use crate::{
         output::last_written,
         status::ending,
     },
-    streams::proxy::to_loopback,
+    streams::proxy::{Endpoint, Source},
 };
 
 /// Between two checks of an agent that has just started.
 const EAGER: Duration = Duration::from_millis(500);
+
+/// The exit code of a process that ran for too long, as `timeout(1)` has it.
+const TIMED_OUT: u8 = 124;
 
 /// The status that an agent has reported through its local API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,13 +49,63 @@ impl AgentReports {
     }
 }
 
+impl Lifecycle<'_> {
+    /// Waits until the process fails its check, is stuck or has run for too long; gives its exit code and the reason.
+    pub(super) fn unwell<'e>(
+        &self,
+        signs: watch::Receiver<AgentReports>,
+        healthy: watch::Sender<bool>,
+        endpoint: &'e Endpoint,
+    ) -> impl Future<Output = (u8, String)> + use<'e> {
+        let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
+        let facilities = self.actor.context.facilities.clone();
+        let stuck = stuck(
+            spec.progress_seconds,
+            facilities.dirs.log(self.actor.id),
+            signs.clone(),
+        );
+        let ends = BootInstant(self.setup.record.started) + seconds(spec.timeout_seconds);
+        async move {
+            let checked = async {
+                let gateway = GatewayProbe {
+                    proxy: &facilities.proxy,
+                    endpoint,
+                    spec: &spec,
+                };
+                let (launch, spawner) = (&launch, &facilities.spawner);
+                match &spec.health {
+                    Some(check) => {
+                        Checker {
+                            check,
+                            launch,
+                            spawner,
+                            signs,
+                            gateway,
+                        }
+                        .failed(&healthy)
+                        .await
+                    }
+                    None if spec.must_listen() => match gateway.watch(&healthy).await {},
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                words = checked => (1, words),
+                words = stuck => (1, words),
+                () = sleep(ends.left()), if spec.timeout_seconds > 0 => {
+                    (TIMED_OUT, format!("timed out after {} s", spec.timeout_seconds))
+                }
+            }
+        }
+    }
+}
+
 /// Runs the health check of one process.
 pub(crate) struct Checker<'a> {
     pub check: &'a HealthCheck,
     pub launch: &'a Launch,
     pub spawner: &'a Spawner,
     pub signs: watch::Receiver<AgentReports>,
-    /// Used by a check without a port.
     pub gateway: GatewayProbe<'a>,
 }
 
@@ -124,15 +177,22 @@ impl Checker<'_> {
     }
 
     async fn dial(&self) -> io::Result<()> {
-        let mut stream = match self.check.port {
-            0 => self.gateway.connect().await.map_err(io::Error::other)?,
-            port => Either::Left(to_loopback(port).await?),
-        };
+        let GatewayProbe {
+            proxy,
+            endpoint,
+            spec,
+        } = self.gateway;
+        let port = Some(self.check.port).filter(|port| *port != 0);
+        let connected = proxy.dial(endpoint, port.or(spec.ports.first().copied()), Source::Loopback);
+        let mut stream = connected.await.map_err(io::Error::other)?;
         if self.check.kind == CheckKind::Tcp {
             return Ok(());
         }
         let path = self.check.path.as_deref().unwrap_or("/");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        // A site may accept only its own name, as Django does.
+        let host = spec.hosts().first().filter(|_| spec.serves_gateway_at(port));
+        let host = host.map_or("localhost", |host| host.as_str());
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut status = *b"HTTP/1.1 200";
         stream.read_exact(&mut status).await?;
@@ -159,7 +219,7 @@ async fn first_words(mut from: impl AsyncRead + Unpin) -> Option<String> {
 }
 
 /// Waits until an agent has shown no progress for so many seconds, and says so; with zero for ever.
-pub(super) async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<AgentReports>) -> String {
+async fn stuck(deadline: u32, log: PathBuf, signs: watch::Receiver<AgentReports>) -> String {
     if deadline == 0 {
         return pending().await;
     }

@@ -21,9 +21,6 @@ use crate::{
 const CONFIGS: &str = "configs";
 const SECRETS: &str = "secrets";
 
-/// The variable of a spec that holds the prefix which its namespace has added to the names in it.
-pub(crate) const INPUT_PREFIX: &str = "QUORATE_INPUT_PREFIX";
-
 /// The values of what a spec names, as far as they exist.
 pub(crate) type Inputs = BTreeMap<InputKey, InputValue>;
 
@@ -82,7 +79,7 @@ impl InputFiles {
             InputKey::Config(name) => (CONFIGS, name, &spec.configs),
             InputKey::Secret(name) => (SECRETS, name, &spec.secrets),
         };
-        let prefix = spec.env.get(INPUT_PREFIX);
+        let prefix = spec.env.get(crate::model::INPUT_PREFIX);
         let short = prefix.and_then(|prefix| name.as_str().strip_prefix(prefix.as_str()));
         // The variable is the user's, so the rest of the name could be empty or `..`.
         let short = short.filter(|short| short.parse::<crate::model::Name>().is_ok());

@@ -157,7 +157,13 @@ impl Actor {
         mut process: Process,
     ) -> ProcessEnd {
         let (context, who, asked) = (self.context.clone(), self.who(order), order.clone());
-        match blocking(move || Setup::of(&context, who, &asked, record)).await {
+        let prepared = blocking(move || {
+            let (mut setup, listener) = Setup::of(&context, who, &asked, record)?;
+            setup
+                .close_ports(&context, &asked.spec)
+                .map(|()| (setup, listener))
+        });
+        match prepared.await {
             Ok((setup, listener)) => {
                 process.join(&setup.launch.shims);
                 // The file may be missing or old. The process has read what it needs, and one that asks gets the latest.

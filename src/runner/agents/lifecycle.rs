@@ -5,15 +5,15 @@ use std::{future::pending, os::unix::process::ExitStatusExt, pin::pin, process::
 use nix::sys::signal::Signal;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    health::{AgentReports, Checker, seconds, stuck},
+    health::{AgentReports, seconds},
     local_api::{AgentApi, CheckpointReason},
     placement::{Actor, DesiredPlacement, TargetState},
-    readiness::{self, GatewayProbe},
+    readiness,
     record::Record,
     setup::Setup,
 };
@@ -23,7 +23,6 @@ use crate::{
     files::sync::Gate,
     http::Listener,
     hub::AgentHub,
-    liveness::boot_instant::BootInstant,
     model::{AgentSpec, AgentState, ProcessSignal, Revision},
     process::{
         handle::Process,
@@ -35,9 +34,6 @@ use crate::{
     },
     streams::proxy::Endpoint,
 };
-
-/// The exit code of a process that ran for too long, as `timeout(1)` has it.
-const TIMED_OUT: u8 = 124;
 
 /// Why a process is no more.
 pub(crate) enum ProcessEnd {
@@ -121,7 +117,7 @@ impl Lifecycle<'_> {
         let gate = Gate::new(&self.order.spec, actor.files.status.barrier());
         let endpoint = Endpoint::new(
             &self.setup.files,
-            self.setup.record.chosen_port,
+            (self.setup.record.chosen_port, self.setup.ownership.clone()),
             cues.epoch.subscribe(),
             lease.clone(),
             gate.clone(),
@@ -129,6 +125,11 @@ impl Lifecycle<'_> {
         if self.origin == Origin::TakenUp {
             endpoint.activity.note_receiver();
         }
+        let over = CancellationToken::new();
+        let linked =
+            self.setup
+                .links
+                .serve(facilities.clone(), (actor.id, lease.clone()), &gate, over.clone());
         let api = AgentApi {
             endpoint: endpoint.clone(),
             hub: AgentHub::new(
@@ -149,7 +150,6 @@ impl Lifecycle<'_> {
             checkpoint: actor.files.checkpoint.clone(),
             wanted: cues.wanted.clone(),
         };
-        let over = CancellationToken::new();
         let counted = actor.count_dropped(self.setup.dropped.take(), &over);
         let saved = actor
             .files
@@ -171,8 +171,9 @@ impl Lifecycle<'_> {
             facilities.launches().remove(&actor.id);
             end
         };
-        let (end, (), _, _, ()) = tokio::join!(
+        let (end, (), (), _, _, ()) = tokio::join!(
             watched,
+            Box::pin(linked),
             counted,
             saved,
             reported,
@@ -196,6 +197,8 @@ impl Lifecycle<'_> {
         let mut fenced = pin!(self.fenced());
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
         let mut unsaved = self.actor.files.status.unsaved.subscribe();
+        let mut link_problems = self.setup.links.problems.subscribe();
+        let mut foreign_listener = endpoint.foreign_listener.subscribe();
         let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
         loop {
             let latest = orders.borrow_and_update().clone();
@@ -209,7 +212,7 @@ impl Lifecycle<'_> {
             self.process.request(Request::Configure(self.stop_policy()));
             self.refresh(&latest).await;
             let (acts, waits) = (self.setup.record.epoch != 0, signs.borrow_and_update().stands_by);
-            self.report_running(acts, waits);
+            self.report_running(acts, waits, endpoint);
             let policy = latest.spec.checkpoint.unwrap_or_default();
             tokio::select! {
                 // The lease first: if it ended with something else at once, nothing may be started again.
@@ -217,8 +220,11 @@ impl Lifecycle<'_> {
                 () = &mut fenced => return self.end_fenced().await,
                 _ = orders.changed() => {}
                 _ = unsaved.changed() => {}
+                _ = link_problems.changed() => {}
+                _ = foreign_listener.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {
+                    endpoint.stopping.cancel();
                     let exited = self.stop(&words, fenced).await;
                     return exited.filter(|end| !matches!(end, ProcessEnd::Unknown(_))).unwrap_or(ProcessEnd::Itself { code, words });
                 }
@@ -287,55 +293,6 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Waits until the process fails its check, is stuck or has run for too long; gives its exit code and the reason.
-    fn unwell<'e>(
-        &self,
-        signs: watch::Receiver<AgentReports>,
-        healthy: watch::Sender<bool>,
-        endpoint: &'e Endpoint,
-    ) -> impl Future<Output = (u8, String)> + use<'e> {
-        let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
-        let facilities = self.actor.context.facilities.clone();
-        let stuck = stuck(
-            spec.progress_seconds,
-            facilities.dirs.log(self.actor.id),
-            signs.clone(),
-        );
-        let ends = BootInstant(self.setup.record.started) + seconds(spec.timeout_seconds);
-        async move {
-            let checked = async {
-                let gateway = GatewayProbe {
-                    proxy: &facilities.proxy,
-                    endpoint,
-                    spec: &spec,
-                };
-                let (launch, spawner) = (&launch, &facilities.spawner);
-                match &spec.health {
-                    Some(check) => {
-                        Checker {
-                            check,
-                            launch,
-                            spawner,
-                            signs,
-                            gateway,
-                        }
-                        .failed(&healthy)
-                        .await
-                    }
-                    None if spec.must_listen() => match gateway.watch(&healthy).await {},
-                    None => pending().await,
-                }
-            };
-            tokio::select! {
-                words = checked => (1, words),
-                words = stuck => (1, words),
-                () = sleep(ends.left()), if spec.timeout_seconds > 0 => {
-                    (TIMED_OUT, format!("timed out after {} s", spec.timeout_seconds))
-                }
-            }
-        }
-    }
-
     pub(super) async fn save(&self) {
         let (record, home) = (
             self.setup.record.clone(),
@@ -400,7 +357,7 @@ impl Lifecycle<'_> {
     }
 
     /// A process that stands by counts as running once it waits for the cutover, and after the cutover once it was told of that.
-    fn report_running(&self, acts: bool, waits: bool) {
+    fn report_running(&self, acts: bool, waits: bool, endpoint: &Endpoint) {
         if !acts {
             let (state, words) = match self.order.want {
                 TargetState::StandBy if waits => (AgentState::Running, "on standby"),
@@ -417,6 +374,11 @@ impl Lifecycle<'_> {
         if !self.setup.record.healthy {
             state = AgentState::Starting;
             reason.add(readiness::waiting_for(&self.order.spec));
+            endpoint
+                .foreign_listener
+                .borrow()
+                .iter()
+                .for_each(|why| reason.add(why));
             reason.details.not_listening = self.order.spec.health.is_none();
         }
         if let Some(words) = self.origin.words() {

@@ -5,7 +5,7 @@ pub(super) mod assignment;
 pub(super) mod context;
 pub(super) mod dirs;
 mod draining;
-mod free_port;
+pub(super) mod free_port;
 pub(super) mod health;
 pub(super) mod inputs;
 mod launch;

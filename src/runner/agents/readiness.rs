@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     model::{AgentSpec, ProxyError},
-    streams::proxy::{Endpoint, Proxy, Socket},
+    streams::proxy::{Endpoint, Proxy, Socket, Source},
 };
 
 /// The pauses between attempts are this fraction of the time waited so far, within these limits.
@@ -30,7 +30,7 @@ pub(crate) struct GatewayProbe<'a> {
 impl GatewayProbe<'_> {
     pub(super) async fn connect(self) -> Result<Socket, ProxyError> {
         self.proxy
-            .dial(self.endpoint, self.spec.ports.first().copied())
+            .dial(self.endpoint, self.spec.ports.first().copied(), Source::Loopback)
             .await
     }
 

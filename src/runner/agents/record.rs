@@ -34,6 +34,12 @@ pub(crate) struct Record {
     /// The value of `$PORT`, if the runner chose it.
     #[serde(default)]
     pub chosen_port: Option<u16>,
+    /// The local ports of its links.
+    #[serde(default)]
+    pub link_ports: Vec<u16>,
+    /// The inodes of the listeners that had its ports before it started.
+    #[serde(default)]
+    pub earlier_listeners: Vec<u32>,
     /// The versions of the configs and secrets that it has, by what they are called in words.
     pub inputs: BTreeMap<String, Revision>,
     /// Whether it has passed its health check or its readiness check, or has neither.

@@ -30,6 +30,7 @@ use crate::{
     },
     liveness::boot_instant::BootInstant,
     model::{AgentSpec, OutputPolicy},
+    ports::{firewall::ReplicaRules, links::Links, ownership::Ownership},
     process::{
         handle::{Launch, Wiring},
         output::{Dropped, LogLabels},
@@ -42,6 +43,9 @@ use crate::{
 /// The variable that tells a web application where to listen.
 const PORT: &str = "PORT";
 
+/// The variable that tells an inferred command to listen on all addresses, because others are meant to connect to it directly.
+const LISTEN_HOST: &str = "QUORATE_LISTEN_HOST";
+
 const TMPDIR: &str = "TMPDIR";
 
 /// What one process has.
@@ -52,6 +56,9 @@ pub(crate) struct Setup {
     pub files: InputFiles,
     /// Where its output may be dropped.
     pub dropped: Option<Dropped>,
+    pub links: Links,
+    pub ownership: Ownership,
+    firewall_rules: Option<Arc<ReplicaRules>>,
     /// The notes about its kept files.
     notes: Vec<String>,
 }
@@ -68,8 +75,13 @@ impl Setup {
         restarts: u32,
     ) -> Result<(Self, Listener, Launch, Wiring), String> {
         let (id, dirs) = (who.placement, &context.facilities.dirs);
-        let (setup, listener) = Self::without_program(context, who, order, restarts)?;
-        let launch = setup.launch.of_spec(&order.spec)?;
+        let (mut setup, listener) = Self::without_program(context, who, order, restarts)?;
+        let mut launch = setup.launch.of_spec(&order.spec)?;
+        launch
+            .args
+            .iter_mut()
+            .for_each(|arg| *arg = setup.links.expand(arg));
+        setup.close_ports(context, &order.spec)?;
         // In this order no record ever stands beside the ending of the process before it.
         let tether = NewTether::make(&dirs.home(id), &dirs.memory(id)).map_err(failed)?;
         setup.record.save(&dirs.home(id)).map_err(failed)?;
@@ -89,6 +101,7 @@ impl Setup {
     ) -> Result<(Self, Listener), String> {
         let (id, spec) = (who.placement, &order.spec);
         let gpus = context.facilities.gpus.take(id, spec.resources.gpus);
+        let chosen_port = choose_port(spec).map_err(failed)?;
         let record = Record {
             container: who.container,
             replica: who.replica,
@@ -99,7 +112,9 @@ impl Setup {
             gpus: gpus.ok_or("not enough GPUs are free in the container")?,
             token: format!("{:032x}", rand::random::<u128>()),
             port: 0,
-            chosen_port: choose_port(spec).map_err(failed)?,
+            chosen_port,
+            link_ports: Vec::new(),
+            earlier_listeners: Ownership::listeners_on(&Ownership::ports_of(spec, chosen_port)),
             inputs: order
                 .inputs
                 .iter()
@@ -205,6 +220,15 @@ impl Setup {
                 placement: &home,
             });
         }
+        let user = place.confinement.user.unwrap_or_else(Account::of_runner).user;
+        let user = place.confinement.unprivileged.then_some(user);
+        // Outside an image's container, other users are other people's programs even if the agent could become them.
+        let link_user = user.or(spec.image.is_none().then(|| Account::of_runner().user));
+        let links = Links::open(&facilities.links, spec, link_user, &record.link_ports)?;
+        record.link_ports = links.ports();
+        if !spec.closes_ports() || !spec.published().is_empty() {
+            env.insert(0, (LISTEN_HOST.into(), "0.0.0.0".into()));
+        }
         let mut launch = facilities.inherited.launch_of(spec, who, place, env);
         launch.options.view = view;
         if is_told_port(spec) && launch.variable(PORT).is_none() {
@@ -216,6 +240,15 @@ impl Setup {
             // A `$PORT` of the container may belong to another server, which the gateway must not expose.
             record.chosen_port = None;
         }
+        links.configure(&mut launch);
+        let ownership = Ownership {
+            user,
+            earlier: record.earlier_listeners.clone(),
+            ports: Ownership::ports_of(spec, record.chosen_port)
+                .into_iter()
+                .filter(|_| spec.needs_own_listener())
+                .collect(),
+        };
         if spec.exposes_keys() {
             launch.env.extend([("QUORATE_EXPOSE".into(), "keys".into())]);
         }
@@ -255,11 +288,29 @@ impl Setup {
                 record,
                 launch: Arc::new(launch),
                 files,
+                links,
+                ownership,
+                firewall_rules: None,
                 notes,
                 dropped: drops.then(|| Dropped::from_now(facilities.dirs.log(id))),
             },
             listener,
         ))
+    }
+
+    /// Puts the firewall's rules for the process into effect. Blocks.
+    ///
+    /// # Errors
+    /// Why that is impossible.
+    pub(crate) fn close_ports(&mut self, context: &AgentContext, spec: &AgentSpec) -> Result<(), String> {
+        let ports = Ownership::ports_of(spec, self.record.chosen_port);
+        let has_own_user = self.record.own_user.is_some();
+        let rules = context
+            .facilities
+            .firewall
+            .guard(spec, &self.ownership, has_own_user, ports);
+        self.firewall_rules = rules.map_err(failed)?;
+        Ok(())
     }
 
     /// Adds its clauses to the replica's reason. A reason is limited, and the long notes must not displace a failure to save.
@@ -272,6 +323,12 @@ impl Setup {
             reason.add(format!("GPU {}", gpus::devices(gpus)));
         }
         if with_notes {
+            self.links
+                .problems
+                .borrow()
+                .values()
+                .take(1)
+                .for_each(|problem| reason.add(problem));
             self.notes.iter().for_each(|note| reason.add_files_note(note));
         }
         for (key, version) in inputs {

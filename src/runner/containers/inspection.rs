@@ -15,7 +15,7 @@ use tokio::{
 use super::{host_info, interpreters::Interpreters, platform};
 use crate::{
     isolation::level::Isolator,
-    model::HostInfo,
+    model::{FirewallState, HostInfo},
     process::handle::Spawner,
     task::{run_blocking, spawn_boxed},
 };
@@ -38,6 +38,7 @@ pub(crate) struct InspectionSettings {
     pub separation: Isolator,
     /// See [`HostInfo::other_path`].
     pub other_path: Option<String>,
+    pub firewall: watch::Receiver<FirewallState>,
     pub boot: u64,
     /// The capabilities that the configuration declares.
     pub declared: Vec<String>,
@@ -78,10 +79,12 @@ impl InspectionSettings {
             .await
             .unwrap_or_default();
         let mut is_full = false;
+        let mut firewall = self.firewall.clone();
         loop {
             is_full = self.is_disk_full(is_full).await;
             if let Some(mut seen) = self.look(&mut interpreters).await {
                 seen.disk_full = is_full;
+                seen.firewall = Some(*firewall.borrow_and_update());
                 number += 1;
                 (seen.number, seen.platform) = (number, platform.clone());
                 if !logged.as_ref().is_some_and(|last| last.says_the_same(&seen)) {
@@ -90,7 +93,10 @@ impl InspectionSettings {
                 }
                 found.send_replace(Some(Arc::new(seen)));
             }
-            let _ = timeout(self.every, self.disk_changed(is_full)).await;
+            tokio::select! {
+                _ = timeout(self.every, self.disk_changed(is_full)) => {}
+                Ok(()) = firewall.changed() => {}
+            }
         }
     }
 

@@ -13,8 +13,9 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::{
-    agents::{inputs::INPUT_PREFIX, placement::DesiredPlacement},
+    agents::placement::DesiredPlacement,
     http::{IntoResponse, Json, Problem, Request, Response, messages::HubVerb, path::name_in},
+    model::INPUT_PREFIX,
     model::{
         AgentId, AgentSpec, InputKey, Name, NamespaceName,
         hub::{

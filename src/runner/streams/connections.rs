@@ -23,7 +23,8 @@ use crate::{
     },
     error::SessionError,
     model::{
-        ContainerId, GATEWAY_CONNECTIONS, PROXIED_IN, PROXIED_OUT, StreamHeader, StreamTicket, error_chain,
+        ContainerId, GATEWAY_CONNECTIONS, LINK_CONNECTIONS, PROXIED_IN, PROXIED_OUT, StreamHeader,
+        StreamTicket, error_chain,
         session::{FromManager, FromRunner, MAX_FRAME_BYTES},
     },
     task::SpawnBoxed,
@@ -35,11 +36,11 @@ use crate::{
 
 /// The manager closes an idle connection, because it could be opening a stream at the moment when the runner did.
 const LIMITS: Limits = Limits {
-    incoming: 64 + PROXIED_IN + GATEWAY_CONNECTIONS,
-    outgoing: 4 * CALLS as u32 + PROXIED_OUT,
+    incoming: 64 + PROXIED_IN + GATEWAY_CONNECTIONS + LINK_CONNECTIONS,
+    outgoing: 4 * CALLS as u32 + PROXIED_OUT + LINK_CONNECTIONS,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: (11 << 20) + GATEWAY_CONNECTIONS * (32 << 10),
+    bytes: (11 << 20) + (GATEWAY_CONNECTIONS + 2 * LINK_CONNECTIONS) * (32 << 10),
     idle: Duration::MAX,
     stream_idle: Duration::from_secs(300),
 };

@@ -90,7 +90,11 @@ async fn take(
         StreamService::Logs(query) => logs(stream, facilities, query).await,
         StreamService::Exec(placement) => exec::serve(stream, facilities, header.container, placement).await,
         // Served above.
-        StreamService::Proxy(_) | StreamService::Call(_) | StreamService::Gateway(_) => Ok(()),
+        StreamService::Proxy(_)
+        | StreamService::Call(_)
+        | StreamService::Gateway(_)
+        | StreamService::Link(_)
+        | StreamService::Tcp(_) => Ok(()),
         StreamService::Usage(placement) => {
             let shim = facilities
                 .launches()

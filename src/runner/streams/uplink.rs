@@ -115,7 +115,7 @@ impl Uplink {
     /// When no manager is reached, in words for a person.
     pub(crate) async fn open(&self, call: &RunnerCall) -> Result<Stream, String> {
         let mut connections = self.connection.subscribe();
-        let needs_session = !matches!(call, RunnerCall::Proxy);
+        let needs_session = call.needs_session();
         let opened = async {
             loop {
                 let Offered { attached, detached } = connections.borrow_and_update().clone();

@@ -91,6 +91,8 @@ pub struct AgentsConfig {
     /// Do not add agents' own users to the user database.
     #[serde(default)]
     pub unnamed_users: bool,
+    /// Close agents' ports with an nftables table.
+    pub firewall: bool,
     /// Print agents' output as JSON lines on the runner's standard output.
     #[serde(default)]
     pub print_output: bool,
@@ -116,6 +118,7 @@ impl Default for AgentsConfig {
             first_user_id: 40_000,
             cgroups: Vec::new(),
             unnamed_users: false,
+            firewall: true,
             print_output: false,
         }
     }

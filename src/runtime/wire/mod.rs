@@ -18,6 +18,7 @@
 mod framed;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod relayed;
 mod socket;
 pub mod streams;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub use framed::{FramedReader, FramedWriter};
+pub use relayed::RelayedTcp;
 pub use socket::{give_up_after, lasting};
 
 /// Bytes of the length in front of every frame.

@@ -98,6 +98,7 @@ impl State {
         self.check_bundles(spec)?;
         self.check_image(spec)?;
         self.check_expose(spec)?;
+        self.check_publish(spec, &[])?;
         spec.sync_obstacle()
             .map_or(Ok(()), |why| Err(Rejection::Busy(why)))?;
         self.check_agent_quota(None, spec)?;
@@ -238,6 +239,7 @@ impl State {
         let agent = Arc::new(agent);
         let old = self.agents.insert(agent.id, agent.clone());
         self.written.agents.entry(agent.id).or_insert(old);
+        self.follow_tcp_port(agent.id);
         self.follow_spec(&agent);
         self.follow_desired(&agent);
         replicas.for_each(|id| self.note_replica(id));
@@ -257,6 +259,7 @@ impl State {
             self.index.forget_agent(&old);
             self.uncount_agent(&old);
             self.drop_checkpoints(id);
+            self.follow_tcp_port(id);
             old.replica_ids().for_each(|id| self.note_replica(id));
         }
     }
@@ -309,6 +312,9 @@ impl Index {
         for host in agent.granted_hosts() {
             self.hosts.insert(host.clone(), agent.id);
         }
+        if !agent.spec.links.is_empty() {
+            self.linking.insert(agent.id);
+        }
         self.spec_bytes += agent.spec_bytes();
         self.replicas += agent.replicas.len();
         self.restarts += agent.earlier_restarts();
@@ -344,5 +350,6 @@ impl Index {
             self.readers.remove(&(key, agent.id));
         }
         self.rolling.remove(&agent.id);
+        self.linking.remove(&agent.id);
     }
 }

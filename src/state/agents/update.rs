@@ -132,6 +132,7 @@ impl State {
         if spec.expose != known.spec.expose {
             self.check_expose(&spec)?;
         }
+        self.check_publish(&spec, known.spec.published())?;
         let same_process = spec.runs_as(&known.spec);
         if !same_process {
             self.check_bundles(&spec)?;

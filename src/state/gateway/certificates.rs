@@ -113,7 +113,11 @@ impl State {
             let agent = self.agent_below(host.as_str(), domain).unwrap_or(agent);
             Some((host.clone(), Some(&agent.spec.name)))
         });
-        let names = self.index.exposed.keys();
+        let names = self
+            .index
+            .exposed
+            .keys()
+            .filter(|name| self.exposed_agent(name).is_some());
         let below = names.filter_map(|name| Some((own.of_agent(name)?, Some(name))));
         let mut seen = std::collections::BTreeSet::new();
         let all = of_gateway.chain(custom).chain(below);

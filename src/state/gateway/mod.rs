@@ -4,6 +4,8 @@
 //! that the policy no longer allows to be public requires a token at once, and a host that it no longer allows is not served.
 
 mod certificates;
+mod links;
+mod tcp;
 
 use std::{ops::Bound, sync::Arc};
 
@@ -27,10 +29,14 @@ impl State {
                 .hosts
                 .clone_from(&self.gateway.policy.hosts);
         }
-        self.gateway = GatewaySettings {
-            policy,
-            version: self.revision,
-        };
+        if policy.tcp.is_none() {
+            Arc::make_mut(&mut policy)
+                .tcp
+                .clone_from(&self.gateway.policy.tcp);
+        }
+        self.gateway.policy = policy;
+        self.gateway.version = self.revision;
+        self.review_tcp_ports();
         Ok(Outcome::Done)
     }
 
@@ -45,6 +51,9 @@ impl State {
     /// Why the gateway cannot serve an agent as its spec requests, and how to fix that.
     pub fn exposure_problem(&self, spec: &AgentSpec) -> Option<String> {
         let (name, expose) = (&spec.name, spec.expose.as_ref()?);
+        if spec.exposes_tcp() {
+            return self.tcp_problem(name);
+        }
         if expose.auth == ExposeAuth::None && !self.is_public(spec) {
             return Some(format!(
                 "agent `{name}` is not allowed to take calls without a token: ask an admin to run `quorate gateway allow {name}`"
@@ -128,7 +137,7 @@ impl State {
             .expose
             .as_ref()
             .is_some_and(|one| one.auth == ExposeAuth::None);
-        wants && self.gateway.policy.allows_public(&spec.name)
+        wants && !spec.exposes_tcp() && self.gateway.policy.allows_public(&spec.name)
     }
 
     /// The gateway's policy and its version.
@@ -136,9 +145,10 @@ impl State {
         &self.gateway
     }
 
-    /// The exposed agent with this name. An id finds nothing, because tokens and the policy refer to names.
+    /// The agent with this name that is exposed over HTTP. An id finds nothing, because tokens and the policy refer to names.
     pub fn exposed_agent(&self, name: &str) -> Option<&Arc<Agent>> {
         self.agent(*self.index.exposed.get(name)?)
+            .filter(|agent| !agent.spec.exposes_tcp())
     }
 
     /// The exposed agents whose names come after `after`, in the order of their names.

@@ -54,6 +54,8 @@ pub(crate) struct Index {
     pub failing_saves: OrdSet<PlacementId>,
     /// Agents with a roll-out under way.
     pub rolling: OrdSet<AgentId>,
+    /// Agents whose spec has links.
+    pub linking: OrdSet<AgentId>,
     /// The next time of each job whose schedule is active.
     pub due_runs: OrdSet<(Timestamp, AgentId)>,
     pub sleep: SleepIndex,

@@ -36,7 +36,12 @@ fn update(spec: AgentSpec) -> Command {
 
 fn allow(pattern: &str, condition: Precondition) -> Command {
     let public = vec![pattern.parse().unwrap()];
-    let policy = GatewayPolicy { public, hosts: None }.into();
+    let policy = GatewayPolicy {
+        tcp: None,
+        public,
+        hosts: None,
+    }
+    .into();
     Command::Cluster(ClusterCommand::SetGatewayPolicy { policy, condition })
 }
 
@@ -129,6 +134,7 @@ fn the_commands_keep_their_encoding() {
 
 fn allow_hosts(pattern: &str) -> Command {
     let policy = GatewayPolicy {
+        tcp: None,
         public: Vec::new(),
         hosts: Some(vec![pattern.parse().unwrap()]),
     };

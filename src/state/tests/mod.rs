@@ -14,6 +14,7 @@ mod hub;
 mod liveness;
 mod migration_fixture;
 mod migrations;
+mod ports;
 mod property;
 mod restore_points;
 mod store;

@@ -1,5 +1,6 @@
 """Three managers and two runners on loopback, each of which can run a different binary."""
 
+import functools
 import http.client
 import json
 import os
@@ -31,6 +32,13 @@ class ApiError(Failure):
         self.status = status
 
 
+@functools.cache
+def without_firewall(binary: Path) -> list[str]:
+    """The arguments with which a runner leaves the machine's firewall alone. A release without that setting does so anyway."""
+    config = capture([binary, "runner", "--print-config"], env=environment())
+    return ["--set=agents.firewall=false"] if "\nfirewall = " in config else []
+
+
 class Process:
     """A manager or a runner. It keeps its arguments and its log when it is started again with another binary."""
 
@@ -54,7 +62,7 @@ class Process:
         with self.log.open("ab") as log:
             # A session of its own keeps Ctrl-C away from it, so that the cluster is always stopped in order.
             self._child = subprocess.Popen(
-                [self.program, *self._args],
+                [self.program, *self._args, *(without_firewall(binary) if self._args[0] == "runner" else [])],
                 cwd=self.data.parent,
                 env=environment(),
                 stdin=subprocess.DEVNULL,

@@ -32,6 +32,8 @@ class Machine:
         line += [cluster.program, "runner", "--name", name, "--data-dir", self._disk, "--managers", sessions]
         line += ["--join-token-file", cluster.directory / "bundle/join.token"]
         line += [f"--set=agents.separation={separation}", "--set=agents.unnamed_users=true", f"--set=labels.agent={agent}"]
+        # It shares the host's network, whose firewall tests must leave alone.
+        line += ["--set=agents.firewall=false"]
         env = cluster.env | {key: value for key, value in os.environ.items() if key == "QUORATE_PLANTED"}
         with self.log.open("wb") as log:
             self._unshare = subprocess.Popen(line, cwd=cluster.home, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)

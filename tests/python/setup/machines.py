@@ -22,7 +22,8 @@ class Machine:
         self.name, self.port, self.dir = name, port, root / name
         self.dir.mkdir()
         self.dir.chmod(0o755)
-        self.env = clean_env(self.dir / "home")
+        # It shares the host's network, whose firewall tests must leave alone.
+        self.env = clean_env(self.dir / "home") | {"QUORATE_AGENTS_FIREWALL": "false"}
         self.process = None
         self.wrapper = []
         self.docker = ["--no-docker"]

@@ -12,6 +12,11 @@ pub(super) fn widened(change: &Change<'_>) -> Option<DangerReport> {
         .map(|way| match way {
             WiderAccess::NoToken => ("expose.auth", "callers would need no token"),
             WiderAccess::NoSignature => ("expose.signature", "webhooks would need no signature"),
+            WiderAccess::OpenPort => ("publish", "other machines could connect to a new port"),
+            WiderAccess::Tcp => (
+                "expose.protocol",
+                "anyone could connect to it over TCP, without a token",
+            ),
             WiderAccess::PublishedPort => ("container.publish", "other machines could connect to a new port"),
         })
         .map(|(field, effect)| (field.to_owned(), effect))

@@ -27,8 +27,7 @@ use crate::{
     gateway::{Counts, Listening, MINUTES, Traffic},
     http::{Code, Problem, params::Paging, precondition},
     model::{
-        Agent, AgentId, GatewayAddress, GatewayPolicy, HostName, MAX_GATEWAY_PATTERNS, ManagerId, Name,
-        Timestamp,
+        Agent, AgentId, ExposeAuth, GatewayAddress, GatewayPolicy, HostName, ManagerId, Name, Timestamp,
     },
     openapi::parameters::{Expecting, Fresh, InNamespace, Keyed, Paged},
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
@@ -227,6 +226,7 @@ impl Survey {
                 .or_else(|| self.host_problem(state, agent, address))
         };
         let hosts = address
+            .filter(|_| !agent.spec.exposes_tcp())
             .map(|address| Hosts::of(state, agent, address, &self.own))
             .unwrap_or_default();
         let url_of = |host: &HostName| Some(address?.origin_of(host.as_str()) + expose.protocol.entry_path());
@@ -248,6 +248,12 @@ impl Survey {
             calls: self.calls(agent.id, first, MINUTES),
             minutes: minutes.map(|minute| self.calls(agent.id, minute, 1)).collect(),
         };
+        if agent.spec.exposes_tcp() {
+            view.auth = ExposeAuth::None;
+            view.url = address
+                .zip(state.tcp_port(agent.id))
+                .map(|(address, port)| address.tcp_url(port));
+        }
         if state.namespace_of(name).is_some() {
             let of_certificates = view
                 .certificates
@@ -347,6 +353,7 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
 /// Set the gateway's policy
 ///
 /// An agent that may no longer be public requires a token from then on, and a host that is no longer allowed is not served.
+/// TCP connections that are no longer allowed are reset, and an agent whose port is outside a new range gets another one.
 #[utoipa::path(put, path = "/api/v1/gateway/policy", tag = "gateway",
     operation_id = "gateway.set_policy", security(("token" = ["admin"])),
     params(Expecting, Keyed),
@@ -360,17 +367,9 @@ async fn set_policy(State(app): State<App>, request: Request) -> Result<Response
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
     let (policy, body) = call.json::<Arc<GatewayPolicy>>().await?;
-    if policy.public.len() > MAX_GATEWAY_PATTERNS {
-        let detail =
-            format!("`public` is limited to {MAX_GATEWAY_PATTERNS} entries: use patterns such as `web-*`");
-        return Err(Problem::new(Code::InvalidField, detail));
-    }
-    if policy.hosts.iter().flatten().count() > MAX_GATEWAY_PATTERNS {
-        let detail = format!(
-            "`hosts` is limited to {MAX_GATEWAY_PATTERNS} entries: use patterns such as `*.example.org`"
-        );
-        return Err(Problem::new(Code::InvalidField, detail));
-    }
+    policy
+        .check()
+        .map_err(|detail| Problem::new(Code::InvalidField, detail))?;
     let command = Command::Cluster(ClusterCommand::SetGatewayPolicy { policy, condition });
     let current = |state: &state::State| {
         let settings = state.gateway_settings();

@@ -14,6 +14,10 @@ pub(super) fn policy_in(state: &State, scope: &Scope) -> GatewayPolicy {
     policy
         .public
         .retain(|one| one.as_str() == "*" || scope.covers(one.as_str()));
+    if let Some(tcp) = &mut policy.tcp {
+        tcp.allow
+            .retain(|rule| rule.agents.as_str() == "*" || scope.covers(rule.agents.as_str()));
+    }
     let is_granted = |pattern: &HostPattern| {
         let mut own = scope
             .namespaces()

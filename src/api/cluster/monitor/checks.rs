@@ -5,7 +5,7 @@ use crate::{
     agents::reasons::Reasons,
     api_types::Check,
     cluster::health::{MAX_LISTED, lines},
-    model::{Container, ContainerState, ReplicaId, text::without_output},
+    model::{Container, ContainerState, FirewallState, ReplicaId, text::without_output},
     state::State,
     views,
 };
@@ -64,6 +64,21 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
             describe_full_disk(container)?
         ))
     });
+    let firewalls = problems.firewalls.iter().filter_map(|id| {
+        let why = FirewallState::Failed.gap()?;
+        Some(format!(
+            "the ports of the agents in container `{}` are open: {why}",
+            state.container(*id)?.name
+        ))
+    });
+    let links = problems.links.iter().filter_map(|link| {
+        Some(format!(
+            "the link from `{}` to `{}` fails: {}",
+            link.from,
+            link.to,
+            link.problem.as_ref()?
+        ))
+    });
     let all_ready = Some("no service has lacked a replica for long".to_owned());
     let on_time = (scheduled > 0).then(|| format!("{scheduled} active, none failing or behind"));
     [
@@ -73,6 +88,8 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
         listed("retries", problems.retries.len(), retries, None),
         listed("pools", problems.pools.len(), pools, None),
         listed("disks", problems.disks.len(), disks, None),
+        listed("firewalls", problems.firewalls.len(), firewalls, None),
+        listed("links", problems.links.len(), links, None),
     ]
     .concat()
 }
@@ -85,6 +102,11 @@ fn listed(
 ) -> Vec<Check> {
     let more = (total > MAX_LISTED).then(|| format!("and {} more", total - MAX_LISTED));
     lines(name, details.take(MAX_LISTED).chain(more), well)
+}
+
+pub(super) fn has_failed_firewall(container: &Container) -> bool {
+    let firewall = container.assessment.as_ref().and_then(|host| host.firewall);
+    container.state == ContainerState::Ready && firewall == Some(FirewallState::Failed)
 }
 
 /// If a container is ready and its disk is full, a clause whose subject is the container.

@@ -29,8 +29,11 @@ use self::{
 };
 use crate::{
     Deps, PeerQueries,
+    api_types::AgentLink,
     api_types::Check,
+    cluster::topology::agent_links,
     consensus::Consensus,
+    model::Desired,
     model::{AgentId, ContainerId, EngineState, PoolId, Timestamp, hub::MailboxId},
     state::State,
     task::{run_blocking, spawn_boxed},
@@ -53,6 +56,8 @@ pub(super) struct Problems {
     retries: Vec<MailboxId>,
     pools: Vec<PoolId>,
     disks: Vec<ContainerId>,
+    firewalls: Vec<ContainerId>,
+    links: Vec<AgentLink>,
 }
 
 impl Problems {
@@ -104,12 +109,25 @@ impl Tracker {
         let disks = state
             .containers(None)
             .filter(|one| describe_full_disk(one).is_some());
+        let is_running = |name: &str| {
+            state
+                .find_agent(name)
+                .is_some_and(|one| one.desired == Desired::Running)
+        };
         Problems {
             services: self.services.outages(now, grace),
             schedules: self.schedules.problems(now, wall, grace),
             retries: state.retrying_mailboxes().cloned().collect(),
             pools: pools.map(|(id, _)| *id).collect(),
             disks: disks.map(|one| one.id).collect(),
+            firewalls: state
+                .containers(None)
+                .filter(|one| checks::has_failed_firewall(one))
+                .map(|one| one.id)
+                .collect(),
+            links: agent_links(state)
+                .filter(|link| link.problem.is_some() && is_running(&link.from))
+                .collect(),
         }
     }
 }
@@ -170,6 +188,8 @@ impl Monitor {
             ("retries", problems.retries.len()),
             ("pools", problems.pools.len()),
             ("disks", problems.disks.len()),
+            ("firewalls", problems.firewalls.len()),
+            ("links", problems.links.len()),
             ("engines", engines.count()),
             ("clocks", clocks.count()),
             ("adoption", usize::from(self.local.adoption_problem().is_some())),

@@ -208,6 +208,9 @@ impl<'a> Map<'a> {
             total_groups,
             groups,
             migrations: self.migrations(),
+            links: crate::cluster::topology::agent_links(self.state)
+                .take(256)
+                .collect(),
         }
     }
 

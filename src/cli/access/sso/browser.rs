@@ -8,23 +8,18 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 use data_encoding::BASE64URL_NOPAD;
 use futures::{StreamExt, stream::FuturesUnordered};
 use reqwest::{Method, Url};
-use serde_json::json;
-use sha2::{Digest, Sha256};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
 
-use super::issuer::{field, request, send};
+use super::issuer::{request, send};
 use crate::{
     CliError,
     access::dashboard::{openers, start},
     client::types::SsoProvider,
-    model::{
-        IssuerMetadata, issuer_url,
-        text::{escaped, sanitize},
-    },
+    model::{CodeFlow, IssuerMetadata, OidcClient, issuer_url, text::escaped},
 };
 
 /// The time that the user has for signing in.
@@ -44,10 +39,8 @@ pub(super) struct Flow<'a> {
     provider: &'a SsoProvider,
     token_endpoint: Url,
     listener: TcpListener,
-    redirect_uri: String,
     state: String,
-    nonce: String,
-    code_verifier: String,
+    code_flow: CodeFlow,
     /// The URL for the browser.
     link: Url,
 }
@@ -58,10 +51,6 @@ pub(super) struct Redirect {
     query: Query,
 }
 
-fn random_text() -> String {
-    BASE64URL_NOPAD.encode(&rand::random::<[u8; 32]>())
-}
-
 fn issuer_failed(provider: &SsoProvider, why: &str) -> CliError {
     CliError::local(
         format!("cannot sign in at the issuer `{}`: {why}", provider.issuer),
@@ -69,50 +58,30 @@ fn issuer_failed(provider: &SsoProvider, why: &str) -> CliError {
     )
 }
 
-/// Returns an issuer's discovery document, its authorization endpoint and its token endpoint.
-async fn discover(provider: &SsoProvider) -> Result<(IssuerMetadata, Url, Url), String> {
+fn client(provider: &SsoProvider) -> OidcClient<'_> {
+    OidcClient {
+        issuer: &provider.issuer,
+        client_id: &provider.client_id,
+        secret: provider.public_client_secret.as_deref(),
+        scopes: &provider.scopes,
+        claims: &provider.claims,
+    }
+}
+
+/// Returns an issuer's discovery document and its token endpoint.
+async fn discover(provider: &SsoProvider) -> Result<(IssuerMetadata, Url), String> {
     let issuer = provider.issuer.as_str();
     let location = issuer_url(issuer, &IssuerMetadata::location(issuer))?;
     let document = send(request(Method::GET, location, provider.ca.as_deref())?).await?;
     let metadata = IssuerMetadata::parse(issuer, &document)?;
-    let (Some(authorization), Some(token)) = (&metadata.authorization_endpoint, &metadata.token_endpoint)
-    else {
-        return Err("it has no endpoints for signing in with a browser".into());
-    };
-    let (authorization, token) = (issuer_url(issuer, authorization)?, issuer_url(issuer, token)?);
-    Ok((metadata, authorization, token))
-}
-
-fn scope(provider: &SsoProvider, metadata: &IssuerMetadata) -> String {
-    let supported = &metadata.scopes_supported;
-    let mut scopes = vec!["openid", "email", "profile"];
-    // Some issuers refuse a request with a scope that they do not know.
-    scopes.retain(|scope| {
-        *scope == "openid" || supported.is_empty() || supported.iter().any(|known| known == scope)
-    });
-    for scope in &provider.scopes {
-        if !scopes.contains(&scope.as_str()) {
-            scopes.push(scope);
-        }
-    }
-    scopes.join(" ")
-}
-
-/// The `claims` parameter (OpenID Connect Core 1.0, section 5.5). Without it, some issuers put nothing but `sub` into an ID token.
-fn requested_claims(provider: &SsoProvider) -> String {
-    let mut claims = BTreeMap::from([("email", ()), ("email_verified", ()), ("preferred_username", ())]);
-    for name in provider.claims.iter().filter(|name| *name != "sub") {
-        // A nested claim comes with its parent. The dots in a URL separate no levels.
-        let parent = name.split_once('.').filter(|_| !name.contains('/'));
-        claims.insert(parent.map_or(name.as_str(), |(parent, _)| parent), ());
-    }
-    json!({ "id_token": claims }).to_string()
+    let (_, token) = metadata.browser_endpoints(issuer)?;
+    Ok((metadata, token))
 }
 
 impl<'a> Flow<'a> {
     /// Reads the issuer's discovery document, and listens on `port`, or on a free one if it is 0.
     pub async fn start(provider: &'a SsoProvider, port: u16) -> Result<Self, CliError> {
-        let (metadata, mut link, token_endpoint) = discover(provider)
+        let (metadata, token_endpoint) = discover(provider)
             .await
             .map_err(|why| issuer_failed(provider, &why))?;
         let unusable = |error: std::io::Error| {
@@ -125,32 +94,16 @@ impl<'a> Flow<'a> {
             .await
             .map_err(unusable)?;
         let redirect_uri = format!("http://{}{CALLBACK}", listener.local_addr().map_err(unusable)?);
-        let (state, nonce, code_verifier) = (random_text(), random_text(), random_text());
-        link.query_pairs_mut()
-            .append_pair("response_type", "code")
-            .append_pair("client_id", &provider.client_id)
-            .append_pair("redirect_uri", &redirect_uri)
-            .append_pair("scope", &scope(provider, &metadata))
-            .append_pair("state", &state)
-            .append_pair("nonce", &nonce)
-            .append_pair(
-                "code_challenge",
-                &BASE64URL_NOPAD.encode(&Sha256::digest(&code_verifier)),
-            )
-            .append_pair("code_challenge_method", "S256");
-        if metadata.claims_parameter_supported {
-            link.query_pairs_mut()
-                .append_pair("claims", &requested_claims(provider));
-        }
+        let state = BASE64URL_NOPAD.encode(&rand::random::<[u8; 32]>());
+        let code_flow = CodeFlow::new(redirect_uri, rand::random());
+        let link = code_flow.link(client(provider), &metadata, &state);
         Ok(Self {
             provider,
             token_endpoint,
             listener,
-            redirect_uri,
             state,
-            nonce,
-            code_verifier,
-            link,
+            code_flow,
+            link: link.map_err(|why| issuer_failed(provider, &why))?,
         })
     }
 
@@ -203,42 +156,15 @@ impl<'a> Flow<'a> {
     }
 
     async fn redeem(&self, query: &Query) -> Result<String, String> {
-        let provider = self.provider;
-        // RFC 9207.
-        if query.get("iss").is_some_and(|issuer| *issuer != provider.issuer) {
-            return Err("the browser came back from another issuer".into());
-        }
-        let Some(code) = query.get("code") else {
-            let details =
-                ["error", "error_description"].map(|name| query.get(name).map_or("", String::as_str));
-            return Err(format!(
-                "it refused the sign-in: {}",
-                sanitize(&details.join(" "), 400)
-            ));
-        };
-        let mut form = vec![
-            ("grant_type", "authorization_code"),
-            ("code", code.as_str()),
-            ("client_id", provider.client_id.as_str()),
-            ("redirect_uri", self.redirect_uri.as_str()),
-            ("code_verifier", self.code_verifier.as_str()),
-        ];
-        form.extend(
-            provider
-                .public_client_secret
-                .as_deref()
-                .map(|secret| ("client_secret", secret)),
-        );
-        let post = request(Method::POST, self.token_endpoint.clone(), provider.ca.as_deref())?.form(&form);
-        let id_token = field(&send(post).await?, "id_token").ok_or("it returned no ID token")?;
-        let claims = id_token
-            .split('.')
-            .nth(1)
-            .and_then(|part| BASE64URL_NOPAD.decode(part.as_bytes()).ok());
-        if claims.and_then(|claims| field(&claims, "nonce")).as_ref() != Some(&self.nonce) {
-            return Err("its ID token belongs to another sign-in (the nonce differs)".into());
-        }
-        Ok(id_token)
+        let client = client(self.provider);
+        let form = self.code_flow.form(client, client.code_in(query)?);
+        let post = request(
+            Method::POST,
+            self.token_endpoint.clone(),
+            self.provider.ca.as_deref(),
+        )?
+        .form(&form);
+        self.code_flow.id_token(&send(post).await?)
     }
 }
 

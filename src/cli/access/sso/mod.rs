@@ -57,8 +57,13 @@ pub struct AddArgs {
     /// URL of the OpenID Connect issuer, exactly as in the claim `iss`
     #[arg(long, value_name = "URL")]
     issuer: String,
-    /// For people who run `quorate login --sso`: the id of the public client that you registered at the issuer
-    #[arg(long, value_name = "ID", required_unless_present = "audience", conflicts_with_all = ["audience", "agents"])]
+    /// For people who run `quorate login --sso`, or with --agent open its pages: the id of the client that you registered at the issuer
+    #[arg(
+        long,
+        value_name = "ID",
+        required_unless_present = "audience",
+        conflicts_with = "audience"
+    )]
     client_id: Option<String>,
     /// For CI jobs and callers: a value that the claim `aud` must have
     #[arg(long)]
@@ -81,16 +86,16 @@ pub struct AddArgs {
     /// Let a viewer also read the logs of agents
     #[arg(long, conflicts_with = "agents")]
     logs: bool,
-    /// Lifetime of the token, such as 30m or 7d [default: 12h with --client-id, otherwise 1h]
-    #[arg(long, value_name = "TIME", value_parser = lifetime, conflicts_with = "agents")]
+    /// Lifetime of the token or of a browser's session, such as 30m or 7d [default: 12h with --client-id, otherwise 1h]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
     expires: Option<u64>,
     /// Scope to request from the issuer, such as `groups` (repeatable)
     #[arg(long = "scope", value_name = "SCOPE", value_delimiter = ',')]
     scopes: Vec<String>,
-    /// Client secret, if the issuer requires one from desktop applications; anyone who can reach the API can read it
+    /// Client secret, if the issuer requires one; without --agent, anyone who can reach the API can read it
     #[arg(long, value_name = "SECRET", conflicts_with = "audience")]
     public_client_secret: Option<String>,
-    /// Accept the JWTs at the gateway instead, for calls to these agents; `*` matches any characters (repeatable)
+    /// Give access through the gateway instead, to these agents; `*` matches any characters (repeatable)
     #[arg(
         long = "agent",
         value_name = "PATTERN",

@@ -170,13 +170,17 @@ impl Prefix {
     fn add_to_gateway(&self, verb: &mut GatewayCommand) -> Result<(), CliError> {
         match verb {
             GatewayCommand::Url { name } => self.add(Self::name_or_id, name),
-            GatewayCommand::Allow { patterns } | GatewayCommand::Disallow { patterns } => {
+            GatewayCommand::Allow { patterns }
+            | GatewayCommand::Disallow { patterns }
+            | GatewayCommand::AllowTcp { patterns, .. }
+            | GatewayCommand::DisallowTcp { patterns } => {
                 patterns.iter_mut().try_for_each(|one| self.add(Self::name, one))
             }
             GatewayCommand::Status
             | GatewayCommand::Ls(_)
             | GatewayCommand::AllowHost { .. }
             | GatewayCommand::DisallowHost { .. }
+            | GatewayCommand::TcpPorts { .. }
             | GatewayCommand::Certificates(_)
             | GatewayCommand::Renew { .. } => Ok(()),
         }

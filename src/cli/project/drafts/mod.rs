@@ -27,7 +27,7 @@ pub(crate) use crate::model::hub::DEPLOYMENT_LABEL;
 pub(crate) const RELEASE_INPUT_LABEL: &str = "quorate.release-input";
 
 /// The fields that the further processes of a `Procfile` do not inherit.
-const OF_THE_MAIN_PROCESS: &str = "replicas ports health expose autoscale sleep_after_seconds progress_seconds checkpoint \
+const OF_THE_MAIN_PROCESS: &str = "replicas ports publish health expose autoscale sleep_after_seconds progress_seconds checkpoint \
     handover kind schedule at_most_once subscribe keyed keys mailbox retry affinity anti_affinity";
 
 /// An agent to deploy.

@@ -380,6 +380,9 @@ impl Assembly<'_> {
     fn check_uvicorn(&self, main: &Command) -> Result<(), CliError> {
         let words = &main.words;
         let needs_it = words.first().is_some_and(|program| program == "uvicorn")
+            || words
+                .get(2)
+                .is_some_and(|line| line.contains("QUORATE_LISTEN_HOST"))
             || main.uses_launcher() && words.get(2).is_some_and(|kind| kind == "asgi");
         // These bring uvicorn with them.
         let hints = ["uvicorn", "fastapi[standard", "fastapi[all", "mcp", "gradio"];

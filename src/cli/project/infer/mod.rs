@@ -74,8 +74,10 @@ impl Program {
         match self {
             Self::Command(words) => words,
             Self::Asgi(app) => {
-                let words = ["uvicorn", &app, "--host", "0.0.0.0", "--port", &port.to_string()];
-                words.map(str::to_owned).into()
+                let serve = format!(
+                    r#"exec uvicorn "$0" --host "${{QUORATE_LISTEN_HOST:-127.0.0.1}}" --port {port} "$@""#
+                );
+                ["sh", "-c", &serve, &app].map(str::to_owned).into()
             }
         }
     }

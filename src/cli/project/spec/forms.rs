@@ -45,6 +45,16 @@ fn normalize_structure(spec: &mut Value) -> Result<(), String> {
             *name = json!({"name": name.take()});
         }
     }
+    for entry in spec
+        .get_mut("links")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        if let Some(text) = entry.as_str() {
+            *entry = link(text)?;
+        }
+    }
     if let Some(protocol) = spec.get_mut("expose").filter(|expose| expose.is_string()) {
         *protocol = json!({"protocol": protocol.take()});
     }
@@ -52,6 +62,15 @@ fn normalize_structure(spec: &mut Value) -> Result<(), String> {
         health_command(command)?;
     }
     Ok(())
+}
+
+/// Converts `AGENT` or `AGENT:PORT` to an entry of `links`.
+pub(crate) fn link(text: &str) -> Result<Value, String> {
+    let Some((agent, port)) = text.split_once(':') else {
+        return Ok(json!({"agent": text}));
+    };
+    let invalid = |_| format!("`{text}` is not a link: write it as `db:5432`, with a port from 1 to 65535");
+    Ok(json!({"agent": agent, "port": port.parse::<std::num::NonZeroU16>().map_err(invalid)?}))
 }
 
 /// Converts `replicas = { min, max, target }` to `replicas` and `autoscale`.

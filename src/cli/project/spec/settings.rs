@@ -14,8 +14,7 @@ use sha2::{Digest, Sha256};
 
 use super::merge;
 use crate::{
-    model::{AgentSpec, UPLOAD_REGISTRY},
-    prefix::spec::INPUT_PREFIX,
+    model::{AgentSpec, INPUT_PREFIX, UPLOAD_REGISTRY},
     project::drafts::{DEPLOYMENT_LABEL, FINGERPRINT_LABEL, RELEASE_INPUT_LABEL, SOURCE_LABEL},
 };
 
@@ -23,7 +22,8 @@ use crate::{
 pub(crate) type Settings = BTreeMap<String, Value>;
 
 /// The lists to which a flag adds an entry.
-pub(crate) const LISTS: [&str; 7] = [
+pub(crate) const LISTS: [&str; 8] = [
+    "links",
     "secrets",
     "configs",
     "subscribe",
@@ -86,7 +86,10 @@ pub(super) fn list_entry(key: &str) -> Option<(&'static str, &str)> {
 
 /// A variable has one source, so a secret or a config that sets one is identified by it.
 fn id_of(entry: &Value) -> &str {
-    let id = entry["env"].as_str().or(entry["name"].as_str());
+    let id = entry["env"]
+        .as_str()
+        .or(entry["name"].as_str())
+        .or(entry["agent"].as_str());
     short_id(id.or(entry.as_str()).unwrap_or_default())
 }
 

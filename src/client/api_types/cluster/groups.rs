@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::topology::AgentLink;
 use crate::{
     api_types::{AgentNode, ManagerNode, MigrationView, StateCounts},
     model::{
@@ -41,6 +42,9 @@ pub struct GroupedTopology {
     pub groups: Vec<ContainerGroup>,
     /// The migrations in progress; there are at most 256.
     pub migrations: Vec<GroupMigration>,
+    /// Up to 256 links between agents.
+    #[serde(default)]
+    pub links: Vec<AgentLink>,
 }
 
 /// An engine, and the connection to it.

@@ -255,6 +255,8 @@ impl CheckSet {
         ("retries", Self::All),
         ("pools", Self::All),
         ("disks", Self::All),
+        ("firewalls", Self::All),
+        ("links", Self::All),
         ("saves", Self::Basic),
         ("blobs", Self::Basic),
         ("backups", Self::Basic),

@@ -25,9 +25,25 @@ pub struct Topology {
     pub engines: Vec<EngineNode>,
     /// The containers.
     pub containers: Vec<ContainerNode>,
+    /// The links between agents.
+    #[serde(default)]
+    pub links: Vec<AgentLink>,
     /// The managers that did not respond in time. Their round-trip times are missing.
     #[schema(value_type = Vec<u64>)]
     pub unanswered: Vec<ManagerId>,
+}
+
+/// An entry of an agent's `links`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AgentLink {
+    /// The agent that has the link.
+    pub from: Name,
+    /// The agent that it leads to.
+    pub to: Name,
+    /// That agent's port; null for its default.
+    pub port: Option<u16>,
+    /// Why the link cannot be used, and how to fix that.
+    pub problem: Option<String>,
 }
 
 /// A manager.

@@ -33,8 +33,8 @@ pub(in crate::gateway) enum Caller {
     PageVisitor,
     Token {
         token: Arc<Token>,
-        /// Whether the token came as a password, which a browser also attaches to requests from other sites.
-        is_basic: bool,
+        /// See [`Self::is_ambient`].
+        is_ambient: bool,
     },
     Jwt(Arc<JwtCaller>),
 }
@@ -76,6 +76,7 @@ pub(in crate::gateway) enum CredentialId {
     Token(TokenId),
     /// The address of the result of one verification. An open connection keeps that result alive, so the address is unique.
     Jwt(usize),
+    Session(u128),
 }
 
 pub(super) fn is_current(expires_at: Option<Timestamp>, state: &State) -> bool {
@@ -119,7 +120,10 @@ impl Caller {
         match self {
             Self::Anonymous | Self::PageVisitor => None,
             Self::Token { token, .. } => Some(CredentialId::Token(token.id)),
-            Self::Jwt(jwt) => Some(CredentialId::Jwt(Arc::as_ptr(jwt).addr())),
+            Self::Jwt(jwt) => Some(
+                jwt.session
+                    .map_or(CredentialId::Jwt(Arc::as_ptr(jwt).addr()), CredentialId::Session),
+            ),
         }
     }
 
@@ -130,8 +134,13 @@ impl Caller {
         }
     }
 
-    pub fn is_basic(&self) -> bool {
-        matches!(self, Self::Token { is_basic: true, .. })
+    /// Whether it has come by a password or a cookie, which a browser also attaches to requests from other sites.
+    pub fn is_ambient(&self) -> bool {
+        match self {
+            Self::Anonymous | Self::PageVisitor => false,
+            Self::Token { is_ambient, .. } => *is_ambient,
+            Self::Jwt(jwt) => jwt.session.is_some(),
+        }
     }
 
     /// Its name in the access log.
@@ -177,6 +186,7 @@ impl Caller {
     pub fn may_call(&self, state: &State, spec: &AgentSpec) -> bool {
         let is_visiting = || matches!(self, Self::PageVisitor) && has_sign_in_page(state, spec);
         spec.expose.is_some()
+            && !spec.exposes_tcp()
             && (state.is_public(spec) || self.has_credential_for(state, spec) || is_visiting())
     }
 
@@ -265,6 +275,7 @@ mod tests {
                 name: "same".into(),
                 expires_at: Timestamp(0),
                 grants: Vec::new(),
+                session: None,
             }))
         });
         let ids: HashSet<_> = callers.iter().map(|one| one.id().unwrap().to_string()).collect();

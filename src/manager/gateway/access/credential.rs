@@ -54,11 +54,11 @@ pub(in crate::gateway) fn take_credential(request: &mut Request, state: &State) 
     token.map(|token| Credential::Token { token, is_basic })
 }
 
-fn verify_token(token: &ApiToken, is_basic: bool, state: &State) -> Option<Caller> {
+pub(super) fn verify_token(token: &ApiToken, is_ambient: bool, state: &State) -> Option<Caller> {
     let known = state.token(TokenId(token.id()))?;
     (token.verify(&known.hash) && is_current(known.expires_at, state)).then(|| Caller::Token {
         token: known.clone(),
-        is_basic,
+        is_ambient,
     })
 }
 
@@ -67,6 +67,7 @@ impl Gateway {
     pub(in crate::gateway) async fn authenticate(
         &self,
         credential: Option<&Credential>,
+        session: Option<Caller>,
         client: IpAddr,
     ) -> Result<Verified, Problem> {
         // Verifying a signature is expensive, so the source's rate limits how often that happens.
@@ -74,7 +75,7 @@ impl Gateway {
         if is_new_jwt {
             self.limits.charge(None, client)?;
         }
-        let verified = self.verify(credential).await;
+        let verified = self.verify(credential, session).await;
         let caller = verified.as_ref().ok().and_then(Option::as_ref);
         if caller.is_some() || !is_new_jwt {
             self.limits.charge(caller, client)?;
@@ -82,11 +83,16 @@ impl Gateway {
         Ok(verified)
     }
 
-    pub(in crate::gateway) async fn verify(&self, credential: Option<&Credential>) -> Verified {
+    /// A browser keeps sending a revoked token as its password, so an invalid token leaves its `session` in effect.
+    pub(in crate::gateway) async fn verify(
+        &self,
+        credential: Option<&Credential>,
+        session: Option<Caller>,
+    ) -> Verified {
         match credential {
-            None => Ok(None),
+            None => Ok(session),
             Some(Credential::Token { token, is_basic }) => {
-                Ok(verify_token(token, *is_basic, &self.deps.consensus.objects()))
+                Ok(verify_token(token, *is_basic, &self.deps.consensus.objects()).or(session))
             }
             Some(Credential::Jwt { text, hash }) => {
                 // The signature is verified on this thread, but a fetch of keys must be spawned on the manager's runtime.

@@ -1,8 +1,10 @@
-//! Decides who may call an agent: tokens, JWTs, the policy for public agents, and the origins of browser pages.
+//! Decides who may call an agent: tokens, JWTs, browsers' sessions, the policy for public agents, and the origins of browser pages.
 
 mod caller;
 mod credential;
 mod oauth;
+mod session;
+mod sign_in;
 
 use std::sync::Arc;
 
@@ -15,8 +17,9 @@ use axum::{
 use self::{caller::has_sign_in_page, credential::Verified};
 pub(super) use self::{
     caller::{Caller, CallerId, CredentialId},
-    credential::take_credential,
+    credential::{Credential, take_credential},
     oauth::metadata,
+    session::{Cookies, protect_cookies},
 };
 use super::{Call, site::Site};
 use crate::{
@@ -91,6 +94,18 @@ pub(super) fn wants_page(request: &HeaderMap) -> bool {
     accepted.is_some_and(|types| types.contains("text/html"))
 }
 
+/// Whether a browser will show the response as a page or a frame. Without TLS, browsers omit `Sec-Fetch-*` except for `localhost`.
+pub(super) fn is_navigation(request: &Request) -> bool {
+    let headers = request.headers();
+    match headers.get("sec-fetch-dest").and_then(|kind| kind.to_str().ok()) {
+        Some(kind) => matches!(kind, "document" | "iframe" | "frame" | "embed" | "object"),
+        None => {
+            wants_page(headers)
+                && (request.method() == Method::GET || headers.contains_key("upgrade-insecure-requests"))
+        }
+    }
+}
+
 /// Whether a request only reads the root of its agent.
 fn reads_root(site: &Site, request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD)
@@ -161,8 +176,14 @@ pub(super) fn preflight(state: &State, site: &Site, request: &Request) -> Option
 
 /// Validates `Origin`, and returns it if the response is to be shared with that origin.
 pub(super) fn check_origin(call: &Call, headers: &HeaderMap) -> Result<Option<HeaderValue>, Problem> {
+    let refused = || {
+        let detail =
+            "pages of this origin may not call the agent: add the origin to `expose.origins` in its spec";
+        Problem::new(Code::Forbidden, detail)
+    };
     let Some(given) = headers.get(header::ORIGIN) else {
-        return Ok(None);
+        let is_forged = call.caller.is_ambient() && is_embedded_elsewhere(call, headers);
+        return if is_forged { Err(refused()) } else { Ok(None) };
     };
     let (origin, expose) = (given.to_str().unwrap_or_default(), &call.expose);
     if origin.eq_ignore_ascii_case(&call.site.origin()) {
@@ -170,17 +191,31 @@ pub(super) fn check_origin(call: &Call, headers: &HeaderMap) -> Result<Option<He
     } else if expose
         .origins
         .iter()
-        .any(|one| one.eq_ignore_ascii_case(origin) || one == "*" && !call.caller.is_basic())
+        .any(|one| one.eq_ignore_ascii_case(origin) || one == "*" && !call.caller.is_ambient())
     {
         return Ok(Some(given.clone()));
     }
     // A web application may take forms from other sites, as it would behind any proxy.
-    if expose.protocol == ExposeProtocol::Http && expose.origins.is_empty() && !call.caller.is_basic() {
+    if expose.protocol == ExposeProtocol::Http && expose.origins.is_empty() && !call.caller.is_ambient() {
         return Ok(None);
     }
-    let detail =
-        "pages of this origin may not call the agent: add the origin to `expose.origins` in its spec";
-    Err(Problem::new(Code::Forbidden, detail))
+    Err(refused())
+}
+
+/// Whether a page of another origin loads this as an image, a script or a frame, without being listed in `expose.origins`. Such a
+/// request has no `Origin`. A sibling's host is the same site, so `SameSite` does not keep the cookie from it. Links stay allowed.
+fn is_embedded_elsewhere(call: &Call, headers: &HeaderMap) -> bool {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let is_listed = |page: &str| {
+        let mut origins = call.expose.origins.iter();
+        origins.any(|origin| {
+            page.strip_prefix(origin.as_str())
+                .is_some_and(|path| path.starts_with('/'))
+        })
+    };
+    matches!(text("sec-fetch-site"), Some("same-site" | "cross-site"))
+        && text("sec-fetch-dest") != Some("document")
+        && !text("referer").is_some_and(is_listed)
 }
 
 /// Lets pages of `origin` read a response.

@@ -2,7 +2,9 @@
 
 mod certificates;
 mod redirect;
+mod route;
 mod server;
+mod tcp;
 
 use std::{
     io,

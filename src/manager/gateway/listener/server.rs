@@ -2,14 +2,14 @@
 //!
 //! A flood can keep that runtime busy. It has half of the processors, so heartbeats and the API are never queued behind it.
 
-use std::{io, sync::Arc, thread, time::Duration};
+use std::{future::pending, io, sync::Arc, thread, time::Duration};
 
 use arc_swap::ArcSwap;
 use rustls::{ServerConfig, server::ResolvesServerCert};
 use tokio::{
     net::TcpListener,
     runtime::{Builder, Handle},
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{sleep, timeout},
 };
 use tokio_util::{
@@ -17,7 +17,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::{Front, certificates::Certificates, redirect::Redirect};
+use super::{Front, certificates::Certificates, redirect::Redirect, tcp};
 use crate::{
     consensus::Consensus,
     gateway::{Deps, Gateway, Settings, pool::Pool},
@@ -126,21 +126,35 @@ impl Server {
             }
         };
         let front = Front::new(self.gateway.clone(), protocols != Protocols::Plain);
-        self.listen(listener, transport, connections, front)
+        let ports = tcp::follow_ports(self.gateway.clone(), listener.local_addr()?.ip());
+        self.listen(listener, transport, connections, front, ports)
     }
 
     /// The same for a plain port that answers ACME challenges and redirects to HTTPS.
     pub fn redirect(&self, listener: TcpListener, connections: usize) -> io::Result<DropGuard> {
         let redirect = Redirect::new(self.gateway.clone(), connections);
-        self.listen(listener, Transport::Plain(Hosts::any()), connections, redirect)
+        self.listen(
+            listener,
+            Transport::Plain(Hosts::any()),
+            connections,
+            redirect,
+            pending(),
+        )
     }
 
+    /// Why a port for raw TCP is not open.
+    pub fn tcp_problem(&self) -> watch::Receiver<Option<String>> {
+        self.gateway.load().tcp_problem.subscribe()
+    }
+
+    /// `beside` runs for as long as the listener is open.
     fn listen(
         &self,
         listener: TcpListener,
         transport: Transport,
         connections: usize,
         service: impl Serve,
+        beside: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<DropGuard> {
         let listener = {
             let _entered = self.runtime.enter();
@@ -165,6 +179,7 @@ impl Server {
             };
             tokio::join!(
                 closing.run_until_cancelled(drained),
+                closing.run_until_cancelled(beside),
                 http::serve(listener, limits, service, closing.clone())
             );
             drop(listening);

@@ -27,7 +27,7 @@ use tokio::{
 
 use crate::{
     command::Command,
-    model::ContainerId,
+    model::{ContainerId, LINK_CONNECTIONS},
     rate_limit::{RateLimit, TokenBucket},
     session::{Refusal, streams::proxy::ProxyPermits},
 };
@@ -92,6 +92,8 @@ pub(in crate::session) struct RunnerLimits {
     pub detached: Semaphore,
     /// Permits for its agents' calls through the proxy.
     pub proxy_calls: ProxyPermits,
+    /// Permits for their connections through links.
+    pub links: Semaphore,
 }
 
 /// A runner said more than it may, for too long.
@@ -113,6 +115,7 @@ impl Default for RunnerLimits {
             hub_streams: Semaphore::new(2),
             detached: Semaphore::new(4),
             proxy_calls: ProxyPermits::default(),
+            links: Semaphore::new(LINK_CONNECTIONS as usize),
         }
     }
 }

@@ -54,6 +54,7 @@ pub(in crate::session) fn news(
     assessment.disk_full = found.is_disk_full();
     // A manager of an earlier release would not store it.
     assessment.other_path.take_if(|_| !state.is_v5());
+    assessment.firewall.take_if(|_| !state.is_v5());
     let known = state.container(id).filter(|container| container.boot == boot);
     let known = known.and_then(|container| container.assessment.as_ref());
     let is_news = known.is_none_or(|known| known.number < found.number && !known.says_the_same(&assessment));

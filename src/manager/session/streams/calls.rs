@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{bundles, directory, saves};
+use super::{bundles, directory, links::LinkOf, saves};
 use crate::{
     blobs::{PART, Upload, Uploader},
     command::{
@@ -139,6 +139,9 @@ pub(in crate::session) async fn answer(
         RunnerCall::OfferEngine => add_engine(core, author, &mut stream).await,
         RunnerCall::Departure => report_departure(core, author).await.map(Some),
         RunnerCall::Hub => return crate::session::hub::serve(core, author, stream).await,
+        RunnerCall::Link { placement, index } => {
+            return LinkOf { placement, index }.serve(core, author, stream).await;
+        }
         RunnerCall::Proxy => return super::proxy::serve(core, author, stream).await,
     };
     let last = async {

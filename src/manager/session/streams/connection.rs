@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use super::{calls, detached};
 use crate::{
     model::{
-        ContainerId, GATEWAY_CONNECTIONS, KeyFingerprint, PROXIED_IN, PROXIED_OUT, Revision, RunnerCall,
-        StreamTicket,
+        ContainerId, GATEWAY_CONNECTIONS, KeyFingerprint, LINK_CONNECTIONS, PROXIED_IN, PROXIED_OUT,
+        Revision, RunnerCall, StreamTicket,
         session::{FromManager, MAX_FRAME_BYTES},
     },
     session::{
@@ -40,11 +40,11 @@ pub(super) const SPARE: u32 = 64;
 
 /// Streams towards a container, and the calls of its runner. Calls through the proxy that are being refused take places, too.
 const LIMITS: Limits = Limits {
-    incoming: 32 + PROXIED_OUT,
-    outgoing: SPARE + PROXIED_IN + GATEWAY_CONNECTIONS,
+    incoming: 32 + PROXIED_OUT + LINK_CONNECTIONS,
+    outgoing: SPARE + PROXIED_IN + GATEWAY_CONNECTIONS + LINK_CONNECTIONS,
     window: 32 << 10,
     widest: 512 << 10,
-    bytes: (14 << 20) + GATEWAY_CONNECTIONS * (32 << 10),
+    bytes: (14 << 20) + (GATEWAY_CONNECTIONS + 2 * LINK_CONNECTIONS) * (32 << 10),
     idle: Duration::from_secs(60),
     stream_idle: Duration::from_secs(300),
 };
@@ -138,8 +138,8 @@ fn admit(core: &Core, claim: &Claim) -> Result<(Option<Arc<Handle>>, Revision), 
 
 /// Answers the runner's calls until the connection closes. Only calls to other agents are answered without a session.
 async fn answer_calls(core: &Core, author: &RunnerProposer, mux: &Mux, session_closed: &CancellationToken) {
-    let answer = async |call, stream| {
-        let needs_session = !matches!(call, RunnerCall::Proxy);
+    let answer = async |call: RunnerCall, stream| {
+        let needs_session = call.needs_session();
         tokio::select! {
             biased;
             () = session_closed.cancelled(), if needs_session => {}

@@ -28,8 +28,8 @@ use crate::{
 const PROXIED: u32 = 512;
 const SPARE: u32 = 256;
 
-/// Further streams, for the gateway.
-const GATEWAY: u32 = 4096;
+/// Further streams, for the gateway and for links.
+const GATEWAY: u32 = 8192;
 
 /// Who dials opens streams, and ends the connection when it needs none.
 const DIALLED: Limits = Limits {
@@ -163,7 +163,8 @@ impl Streams {
     async fn pass(self: Arc<Self>, header: StreamHeader, mut stream: Stream) {
         let carried = match self.here(header).await {
             Ok(mut inner) => {
-                let _call = header.service.is_call().then(|| self.begin_call());
+                let _call =
+                    (header.service.is_call() && !header.service.is_lasting()).then(|| self.begin_call());
                 set_idle_limit(&stream, header);
                 let abandoned = stream.abandoned();
                 let carried = copy_bidirectional_with_sizes(&mut stream, &mut inner, BUFFER, BUFFER);

@@ -21,6 +21,7 @@ mod detached;
 mod directory;
 mod error;
 mod health;
+mod links;
 mod managers;
 mod measure;
 pub(super) mod proxy;
@@ -132,10 +133,10 @@ impl Streams {
     }
 }
 
-/// A stream of the proxy leaves `spare` places of the connection to others. One of the gateway also leaves `proxied` to the proxy.
+/// A stream of the proxy leaves `spare` places of the connection to others. One of the gateway or a link also leaves `proxied` to the proxy.
 async fn open_on(mux: &Mux, header: StreamHeader, (spare, proxied): (u32, u32)) -> Result<Stream, OpenError> {
     let spare = match header.service {
-        StreamService::Gateway(_) => spare + proxied,
+        StreamService::Gateway(_) | StreamService::Link(_) | StreamService::Tcp(_) => spare + proxied,
         service if service.is_proxied() => spare,
         _ => 0,
     };
@@ -145,11 +146,13 @@ async fn open_on(mux: &Mux, header: StreamHeader, (spare, proxied): (u32, u32)) 
     }
 }
 
-/// Lets a stream of the gateway stay silent for as long as an agent may take to respond, and one to an engine for ever.
+/// Lets a stream of the gateway stay silent for as long as an agent may take to respond, and raw TCP or one to an engine for ever.
 fn set_idle_limit(stream: &Stream, header: StreamHeader) {
     match header.service {
         StreamService::Gateway(_) => stream.set_idle_limit(crate::http::proxy::GATEWAY_IDLE),
-        StreamService::Engine => stream.set_idle_limit(Duration::MAX),
+        StreamService::Engine | StreamService::Link(_) | StreamService::Tcp(_) => {
+            stream.set_idle_limit(Duration::MAX)
+        }
         _ => {}
     }
 }

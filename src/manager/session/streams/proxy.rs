@@ -36,7 +36,7 @@ use crate::{
 const TRIED: usize = 4;
 
 /// For a runner to say what it wants, or whether it has connected.
-const FRAME: Duration = Duration::from_secs(5);
+pub(super) const FRAME: Duration = Duration::from_secs(5);
 
 /// How long a call waits for a sleeping agent to start and to listen.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// Between two looks at whether a call may go on.
-const LOOK: Duration = Duration::from_secs(1);
+pub(super) const LOOK: Duration = Duration::from_secs(1);
 
 /// Places that one placement may have. Its runner allows it fewer, but a call that was given up there may last here, while its
 /// target takes nothing.
@@ -89,7 +89,7 @@ impl Drop for ProxyPermit<'_> {
 pub struct Destination {
     /// Who is there.
     pub peer: ProxyPeer,
-    container: ContainerId,
+    pub(super) container: ContainerId,
     placement: Option<Arc<Placement>>,
     /// Whether its process may go on after another placement has taken over.
     may_overlap: bool,
@@ -313,12 +313,15 @@ impl Streams {
         to: &Destination,
         service: fn(ProxyTarget) -> StreamService,
     ) -> Result<Stream, ProxyError> {
-        let opened = self.open(to.container, service(to.target())).await;
+        let service = service(to.target());
+        let opened = self.open(to.container, service).await;
         let mut stream = opened.map_err(|error| match error {
             OpenError::NoSession | OpenError::SessionEnded => ProxyError::NoSession(error.to_string()),
             _ => ProxyError::NoStream(sanitize(&error_chain(&error), 400)),
         })?;
-        stream.track(self.begin_call());
+        if !service.is_lasting() {
+            stream.track(self.begin_call());
+        }
         let answer = timeout(FRAME, wire::read_frame(&mut stream, MAX_PROXY_FRAME_BYTES)).await;
         // A runner can say no more than that its own end is not to be had.
         Err(match answer {

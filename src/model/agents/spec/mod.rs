@@ -1,5 +1,6 @@
 //! An agent's spec: what to run, where, and how.
 
+mod comparison;
 mod size;
 pub(crate) mod validation;
 
@@ -14,8 +15,8 @@ use utoipa::{
 use crate::{
     Affinity, AgentKind, Autoscale, BundleId, Bundles, CheckpointPolicy, Constraints, ContainerSpec,
     Dependency, DisconnectPolicy, Expose, FilesPolicy, Handover, HealthCheck, Injection, InputKey, Labels,
-    LastDeploy, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule, Strategy,
-    UpdatePolicy, UploadedImage,
+    LastDeploy, Link, LocalApi, Name, OutputPolicy, ProcessSignal, Resources, RestartPolicy, Schedule,
+    Strategy, UpdatePolicy, UploadedImage,
     encoding::named::named,
     hub::{Allow, KeyPolicy, MailboxPolicy, RetryPolicy, TopicPattern},
 };
@@ -228,6 +229,18 @@ pub struct AgentSpec {
     /// that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust_prefix: Option<bool>,
+    /// The entries of `ports` to which other hosts and users may connect directly. It needs the grant `publish`. It is empty for a
+    /// new agent, and an update that omits it closes all ports. Only an agent from before 0.5 lacks it, and has all its ports open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 32)]
+    pub publish: Option<Vec<u16>>,
+    /// Sends the agent's calls and health checks to any server on its ports, even one that the agent has not started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub any_listener: bool,
+    /// The agents that it reaches over TCP, each through a port on its own loopback interface.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 32)]
+    pub links: Vec<Link>,
     /// Only the next version knows it.
     #[cfg(feature = "planted")]
     #[serde(default, skip_serializing_if = "crate::next::Motto::is_none")]
@@ -289,7 +302,10 @@ named!(
         "at_most_once",
         "sync",
         "last_deploy",
-        "trust_prefix"
+        "trust_prefix",
+        "publish",
+        "any_listener",
+        "links"
     ]
 );
 
@@ -327,6 +343,7 @@ impl AgentSpec {
         if self.mentions_files_of_v5()
             || self.last_deploy.is_some()
             || self.trust_prefix.is_some()
+            || self.mentions_ports_of_v5()
             || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())
         {
             return 5;
@@ -363,60 +380,6 @@ impl AgentSpec {
     /// The ids of its bundles.
     pub fn bundle_ids(&self) -> impl Iterator<Item = BundleId> {
         self.bundles.iter().flat_map(|bundles| bundles.ids())
-    }
-
-    /// Whether a process of the other spec, in its container, is one of this spec, too. Such a change restarts nothing.
-    pub fn runs_as(&self, other: &Self) -> bool {
-        // What is not named here needs a restart, and so does a field that is added later.
-        let but_for_policies = Self {
-            labels: self.labels.clone(),
-            replicas: self.replicas,
-            strategy: self.strategy,
-            affinity: self.affinity.clone(),
-            spread: self.spread.clone(),
-            priority: self.priority,
-            preemptible: self.preemptible,
-            restart: self.restart,
-            at_most_once: self.at_most_once,
-            stop_signal: self.stop_signal,
-            stop_grace_seconds: self.stop_grace_seconds,
-            drain_seconds: self.drain_seconds,
-            retry: self.retry.clone(),
-            depends_on: self.depends_on.clone(),
-            update: self.update,
-            checkpoint: self.checkpoint,
-            handover: self.handover,
-            rebalance: self.rebalance,
-            subscribe: self.subscribe.clone(),
-            allow: self.allow.clone(),
-            mailbox: self.mailbox.clone(),
-            keys: self.keys.clone(),
-            schedule: self.schedule.clone(),
-            sleep_after_seconds: self.sleep_after_seconds,
-            autoscale: self.autoscale,
-            expose: self.expose.clone(),
-            bundles: self.bundles.clone(),
-            files: self.files.clone(),
-            sync: self.sync,
-            last_deploy: self.last_deploy.clone(),
-            trust_prefix: self.trust_prefix,
-            ..other.clone()
-        };
-        *self == but_for_policies
-            && self.bundle_ids().eq(other.bundle_ids())
-            && self.has_writable_code() == other.has_writable_code()
-            && self.kept_files() == other.kept_files()
-            && self.saved_scope() == other.saved_scope()
-            && self.has_private_home() == other.has_private_home()
-            && self.keeps_image_changes() == other.keeps_image_changes()
-            && self.conflict_choices().eq(other.conflict_choices())
-            && self.has_state_dir() == other.has_state_dir()
-            && self.is_sync() == other.is_sync()
-            && self.takes_gateway_calls() == other.takes_gateway_calls()
-            // The replicas may be on runners that are too old for any `expose`.
-            && self.expose.is_some() == other.expose.is_some()
-            && self.is_bridged() == other.is_bridged()
-            && self.exposes_keys() == other.exposes_keys()
     }
 
     /// Whether a process that ended by itself is started again.

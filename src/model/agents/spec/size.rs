@@ -48,6 +48,11 @@ impl AgentSpec {
             + excluded.map(|one| text(one)).sum::<u64>()
             + self.container.as_ref().map_or(0, |one| one.json().len() as u64)
             + self.depends_on.iter().map(|one| text(&one.agent)).sum::<u64>()
+            + self
+                .links
+                .iter()
+                .map(|one| 2 * text(&one.agent) + 64)
+                .sum::<u64>()
             + self.exact_image_bytes()
             + self.hub_bytes()
             + self.expose.as_deref().map_or(0, Expose::bytes)

@@ -15,8 +15,8 @@ const MAX_ARGS: usize = 256;
 const MAX_ENV: usize = 256;
 const MAX_TEXT: usize = 8 * 1024;
 const MAX_USER: usize = 64;
-/// Configs, secrets, ports and affinities, each.
-const MAX_LISTED: usize = 32;
+/// Configs, secrets, ports, links and affinities, each.
+pub(crate) const MAX_LISTED: usize = 32;
 const HOUR: u64 = 3600;
 const YEAR: u64 = 365 * 24 * HOUR;
 
@@ -146,10 +146,7 @@ impl AgentSpec {
             self.resources == self.resources.bounded(),
             "`resources` requests more than any machine has: CPU is in thousandths of a core, memory in bytes",
         )?;
-        bounded("ports", self.ports.len(), MAX_LISTED)?;
-        self.ports
-            .iter()
-            .try_for_each(|port| within("ports", *port, 1..=u16::MAX.into()))?;
+        self.check_ports()?;
         bounded("affinity", self.affinity.len(), MAX_LISTED)?;
         bounded("anti_affinity", self.anti_affinity.len(), MAX_LISTED)?;
         let affinities = self.affinity.iter().chain(&self.anti_affinity);

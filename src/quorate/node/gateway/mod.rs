@@ -8,7 +8,7 @@ mod port;
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join;
+use futures::future::{OptionFuture, join};
 use metrics::gauge;
 use rustls::server::ResolvesServerCert;
 use tokio::{net::TcpListener, sync::watch, time::sleep};
@@ -77,6 +77,7 @@ impl Base {
             shutdown: self.shutdown.clone(),
             listening: status.listening.clone(),
             server: None,
+            tcp_problem: None,
             main: Port::new("gateway.listen", ports.listener),
             http: Port::new("gateway.http_listen", ports.http_listener),
         };
@@ -104,6 +105,7 @@ struct Supervisor {
     listening: Arc<arc_swap::ArcSwap<Listening>>,
     /// It is started when the gateway is first turned on.
     server: Option<Server>,
+    tcp_problem: Option<watch::Receiver<Option<String>>>,
     main: Port,
     http: Port,
 }
@@ -115,9 +117,11 @@ impl Supervisor {
         let following = async {
             loop {
                 let has_problems = !self.listening.load().problems.is_empty();
+                let tcp_changed = OptionFuture::from(self.tcp_problem.as_mut().map(watch::Receiver::changed));
                 tokio::select! {
                     Ok(()) = settings.changed() => {}
                     Ok(()) = disagreeing.changed() => {}
+                    Some(Ok(())) = tcp_changed => {}
                     () = sleep(RETRY), if has_problems => {}
                     else => return,
                 }
@@ -175,6 +179,8 @@ impl Supervisor {
             server.configure(settings);
         }
         problems.extend(self.disagreeing.borrow().iter().copied().map(agreement::describe));
+        let tcp_problem = self.tcp_problem.as_ref().filter(|_| self.main.open.is_some());
+        problems.extend(tcp_problem.and_then(|problem| problem.borrow().clone()));
         let gateway = &config.gateway;
         self.publish(Listening {
             address: settings.map(|settings| settings.address),
@@ -231,6 +237,7 @@ impl Supervisor {
             self.shutdown.child_token(),
         );
         self.server = Some(started.map_err(|error| format!("cannot start its threads: {error}"))?);
+        self.tcp_problem = self.server.as_ref().map(Server::tcp_problem);
         Ok(())
     }
 

@@ -7,7 +7,8 @@
 //!
 //! | way | what it carries | held by |
 //! |---|---|---|
-//! | a connection to the process | HTTP responses, event streams, WebSockets, MCP, A2A, forwarded ports | [`Gate::hold`] |
+//! | a connection to the process | HTTP responses, event streams, WebSockets, MCP, A2A, raw TCP | [`Gate::hold`] |
+//! | a connection from the process through a link | all that it sends | [`Gate::hold`] |
 //! | a call to another agent | its request, and an upgraded connection | [`Gate::pass`], then [`Gate::hold_request`] |
 //! | a call to the hub | messages, replies, partial output, commits, acknowledgements | [`Gate::before_hub_call`] |
 //! | `PUT /v1/checkpoint` | the confirmation of a checkpoint | [`Barrier::wait`], also without `sync` |
@@ -58,6 +59,8 @@ pub(crate) fn output_of(service: StreamService) -> Option<(ProxyTarget, Via)> {
         StreamService::Proxy(target) => Some((target, Via::Api)),
         StreamService::Call(target) => Some((target, Via::Agent)),
         StreamService::Gateway(target) => Some((target, Via::Gateway)),
+        StreamService::Link(target) => Some((target, Via::Link)),
+        StreamService::Tcp(target) => Some((target, Via::Tcp)),
         // An operator needs logs and a shell most when saves fail.
         StreamService::Logs(_) | StreamService::Exec(_) => None,
         StreamService::Echo | StreamService::Usage(_) | StreamService::Engine => None,

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io,
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::{
         fd::AsRawFd,
         unix::fs::{FileTypeExt, MetadataExt},
@@ -17,24 +17,64 @@ use nix::{
     sys::stat::Mode,
 };
 use tokio::{
-    net::{TcpStream, UnixStream},
+    net::{TcpSocket, TcpStream, UnixStream},
     time::timeout,
 };
 use tokio_util::either::Either;
 
-use super::{Endpoint, Proxy, owner};
-use crate::{blocking, model::ProxyError};
+use super::{Endpoint, Proxy};
+use crate::{blocking, interfaces, model::ProxyError, ports::sockets};
 
 /// The time limit for a connection. The manager waits longer.
 const CONNECT: Duration = Duration::from_secs(3);
 
+/// A server that listens on `localhost` may have bound either.
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+
 pub(crate) type Socket = Either<TcpStream, UnixStream>;
+
+/// The address from which a server sees a connection arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Loopback,
+    /// For raw TCP from others. PostgreSQL's image and Redis trust loopback addresses without a password.
+    Container,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum DialError {
+    #[error("cannot connect to port {0} on the container's loopback interface: {1}")]
+    Refused(u16, io::Error),
+    #[error(
+        "another agent in the container listens on port {0}: list the port in that agent's `ports`, or use another port"
+    )]
+    Neighbour(u16),
+    #[error(
+        "a program that the agent has not started listens on port {0}: use another port, or set `any_listener`"
+    )]
+    Foreign(u16),
+    #[error(
+        "the container has only loopback addresses, from which a server might trust the connection without a password"
+    )]
+    NoAddress,
+}
+
+impl From<DialError> for ProxyError {
+    fn from(error: DialError) -> Self {
+        Self::Unreachable(error.to_string())
+    }
+}
 
 impl Proxy {
     /// Connects to a process at `port`. Without one, it tries the process's socket and then the port that the runner chose for it.
-    pub(crate) async fn dial(&self, endpoint: &Endpoint, port: Option<u16>) -> Result<Socket, ProxyError> {
+    pub(crate) async fn dial(
+        &self,
+        endpoint: &Endpoint,
+        port: Option<u16>,
+        source: Source,
+    ) -> Result<Socket, ProxyError> {
         if let Some(port) = port {
-            return Ok(Either::Left(self.to_port_of(endpoint, port).await?));
+            return Ok(Either::Left(self.to_port_of(endpoint, port, source).await?));
         }
         let error = match to_socket(endpoint.socket.clone(), endpoint.user).await {
             Ok(socket) => return Ok(socket),
@@ -48,58 +88,113 @@ impl Proxy {
                 "the agent has no `ports` and is not listening on `$QUORATE_LISTEN_SOCKET`: {error}"
             )));
         };
-        self.to_port_of(endpoint, port).await.map(Either::Left).map_err(|_| {
-            ProxyError::Unreachable(
+        match self.to_port_of(endpoint, port, source).await {
+            Err(DialError::Refused(..)) => Err(ProxyError::Unreachable(
                 "the agent is listening neither on `$PORT` nor on `$QUORATE_LISTEN_SOCKET`; if it uses a fixed port, \
                  list that in `ports`"
                     .into(),
-            )
-        })
-    }
-
-    /// Connects to a port unless another agent listens there. A server of the container itself may stand in for an agent.
-    async fn to_port_of(&self, endpoint: &Endpoint, port: u16) -> Result<TcpStream, ProxyError> {
-        let stream = to_port(port).await?;
-        let (Ok(server), Ok(client)) = (stream.peer_addr(), stream.local_addr()) else {
-            return Err(ProxyError::Unreachable(format!(
-                "the server on port {port} reset the connection"
-            )));
-        };
-        let is_neighbour = |user: &u32| {
-            ![0, endpoint.user].contains(user) && self.endpoints().values().any(|other| other.user == *user)
-        };
-        if owner::of(server, client).await.iter().any(is_neighbour) {
-            return Err(ProxyError::Unreachable(format!(
-                "another agent in the container listens on port {port}: list the port in that agent's `ports`, or use another port"
-            )));
+            )),
+            other => Ok(Either::Left(other?)),
         }
-        Ok(stream)
+    }
+
+    /// Connects to a process's listener on a port, on whichever address that listens.
+    async fn to_port_of(
+        &self,
+        endpoint: &Endpoint,
+        port: u16,
+        source: Source,
+    ) -> Result<TcpStream, DialError> {
+        let mut failure = None;
+        let attempt = async |ip: IpAddr, failure: &mut Option<DialError>| {
+            let connected = connect(SocketAddr::new(ip, port), source).await;
+            let checked =
+                connected.and_then(|stream| self.check_server(endpoint, port, &stream).map(|()| stream));
+            // The first failure is the best explanation, unless a later one has found a server.
+            checked.map_err(|error| match (&*failure, &error) {
+                (None, _) | (Some(DialError::Refused(..)), DialError::Foreign(_)) => *failure = Some(error),
+                _ => {}
+            })
+        };
+        for ip in LOOPBACK {
+            if let Ok(stream) = attempt(ip, &mut failure).await {
+                return Ok(stream);
+            }
+        }
+        let listeners = sockets::listeners(port);
+        let own = listeners.iter().filter(|one| endpoint.ownership.owns(one));
+        for ip in Vec::from_iter(own.map(|one| one.address.ip())) {
+            if !ip.is_unspecified()
+                && !LOOPBACK.contains(&ip)
+                && let Ok(stream) = attempt(ip, &mut failure).await
+            {
+                return Ok(stream);
+            }
+        }
+        let failure = failure.unwrap_or(DialError::Foreign(port));
+        let why =
+            matches!(failure, DialError::Foreign(_) | DialError::Neighbour(_)).then(|| failure.to_string());
+        if endpoint.ownership.ports.contains(&port) {
+            endpoint
+                .foreign_listener
+                .send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
+        }
+        Err(failure)
+    }
+
+    /// Checks who has accepted a connection, before anything is sent.
+    ///
+    /// Both the listener and its end of the connection are looked up, in this order. Older kernels report a connection as root's
+    /// until it is accepted, and after that the listener may be closed.
+    fn check_server(&self, endpoint: &Endpoint, port: u16, stream: &TcpStream) -> Result<(), DialError> {
+        let refused = |error| DialError::Refused(port, error);
+        let server = stream.peer_addr().map_err(refused)?;
+        let client = stream.local_addr().map_err(refused)?;
+        let listener = sockets::find(server, SocketAddr::new(client.ip(), 0));
+        let accepted = sockets::find(server, client).filter(|one| one.inode != 0);
+        let is_neighbour = |socket: &sockets::Socket| {
+            ![0, endpoint.user].contains(&socket.user)
+                && self.endpoints().values().any(|other| other.user == socket.user)
+        };
+        let mut found = listener.iter().chain(&accepted);
+        if found.clone().any(is_neighbour) {
+            return Err(DialError::Neighbour(port));
+        }
+        let ownership = &endpoint.ownership;
+        if ownership.ports.contains(&port) && !found.next().is_some_and(|socket| ownership.owns(socket)) {
+            return Err(DialError::Foreign(port));
+        }
+        Ok(())
     }
 }
 
-/// Connects to 127.0.0.1, or else to ::1: a server that listens on `localhost` may have bound either.
-pub(crate) async fn to_loopback(port: u16) -> std::io::Result<TcpStream> {
-    match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
-        Ok(stream) => Ok(stream),
-        Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port))
-            .await
-            .map_err(|_| error),
-    }
-}
-
-pub(super) async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
+async fn connect(server: SocketAddr, source: Source) -> Result<TcpStream, DialError> {
+    let own = match source {
+        Source::Loopback => None,
+        Source::Container => Some(interfaces::any_address(server.is_ipv6()).ok_or(DialError::NoAddress)?),
+    };
     let connected = async {
-        let stream = to_loopback(port).await?;
+        let socket = if server.is_ipv6() {
+            TcpSocket::new_v6()?
+        } else {
+            TcpSocket::new_v4()?
+        };
+        own.map_or(Ok(()), |ip| socket.bind(SocketAddr::new(ip, 0)))?;
+        let stream = timeout(CONNECT, socket.connect(server)).await??;
         stream.set_nodelay(true).map(|()| stream)
     };
-    let connected = timeout(CONNECT, connected)
+    connected
         .await
-        .unwrap_or_else(|late| Err(late.into()));
-    connected.map_err(|error| {
-        ProxyError::Unreachable(format!(
-            "cannot connect to port {port} on the container's loopback interface: {error}"
-        ))
-    })
+        .map_err(|error| DialError::Refused(server.port(), error))
+}
+
+/// Connects to any server on a port of the container's loopback interface.
+pub(super) async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
+    let [first, second] = LOOPBACK.map(|ip| SocketAddr::new(ip, port));
+    match connect(first, Source::Loopback).await {
+        Ok(stream) => Ok(stream),
+        Err(error) => connect(second, Source::Loopback).await.map_err(|_| error.into()),
+    }
 }
 
 /// The runner may be root, and the agent decides what is at the path. So the file is held first and looked at then, and the

@@ -1,12 +1,13 @@
 //! The runner's side of the proxy: it connects incoming streams to servers in its container, and forwards its agents' calls.
 //!
-//! It connects only to loopback or to the socket of a placement (a replica assigned to this container). A placement is reachable
+//! It connects only to this container's addresses or to the socket of a placement (a replica assigned to this container). A placement is reachable
 //! only while its process is active in the epoch (fencing token) that the manager specifies. If its agent is exclusive (must never
 //! run twice at once), the runner must also hold a lease: a time-limited permission that acknowledged heartbeats renew.
 
 mod caller;
 mod dial;
-mod owner;
+mod endpoint;
+mod lasting;
 
 use std::{
     collections::BTreeMap,
@@ -15,40 +16,31 @@ use std::{
     future::pending,
     io,
     os::unix::fs::{DirBuilderExt, lchown},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use nix::unistd::Uid;
 use tokio::{
-    io::AsyncWriteExt,
-    sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch},
-    time::{sleep, timeout},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
 };
 use tokio_util::{either::Either, sync::CancellationToken};
 
-pub(crate) use self::dial::{Socket, to_loopback};
 use self::{caller::WhileCalled, dial::to_port};
+pub(crate) use self::{
+    dial::{Socket, Source},
+    endpoint::Endpoint,
+};
 use crate::{
-    agents::{
-        activity::{ActivityMeter, InFlight},
-        inputs::InputFiles,
-    },
-    files::sync::{Gate, Held},
-    http::{
-        Body, Problem, Request, Response,
-        path::name_in,
-        proxy::{GATEWAY_IDLE, Outbound, splice_for_gateway, vouched},
-    },
-    hub::AgentHub,
+    agents::activity::InFlight,
+    http::proxy::{GATEWAY_IDLE, splice_for_gateway, vouched},
     isolation::account::Account,
-    liveness::lease::Lease,
     model::{
-        GATEWAY_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId, ProxyCall,
-        ProxyError, ProxyPeer, ProxyTarget, Revision, RunnerCall,
+        GATEWAY_CONNECTIONS, LINK_CONNECTIONS, MAX_PROXY_FRAME_BYTES, PROXIED_IN, PROXIED_OUT, PlacementId,
+        ProxyError, ProxyTarget,
     },
-    wire::{self, WireError, streams::Stream},
+    wire::{self, RelayedTcp, WireError, streams::Stream},
 };
 
 pub(crate) const PATH: &str = "/v1/agents/";
@@ -58,13 +50,7 @@ const DIR: &str = "listen";
 const SOCKET: &str = "listen/http.sock";
 
 /// For the manager to reach a replica. It tries several.
-const REACH: Duration = Duration::from_secs(45);
-
-/// The longest wait for calls before the stop signal. It is short, because it also delays an emergency stop.
-const DRAIN: Duration = Duration::from_secs(3);
-
-/// The time between two checks of whether the gateway's calls have finished.
-const CHECK: Duration = Duration::from_millis(5);
+pub(crate) const REACH: Duration = Duration::from_secs(45);
 
 /// How a call reached the manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +59,21 @@ pub(crate) enum Via {
     /// The manager names the calling agent in a frame.
     Agent,
     Gateway,
+    Link,
+    /// Raw TCP from an outside client.
+    Tcp,
 }
+
+impl Via {
+    fn is_lasting(self) -> bool {
+        matches!(self, Self::Link | Self::Tcp)
+    }
+}
+
+/// A connection of any kind.
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Makes the place where a process may listen, and gives the variable that tells it. Blocks.
 ///
@@ -88,118 +88,6 @@ pub(crate) fn prepare(memory: &Path, owner: Option<Account>) -> io::Result<(Stri
         owner.map(|owner| owner.group),
     )?;
     Ok(("QUORATE_LISTEN_SOCKET".into(), memory.join(SOCKET).into()))
-}
-
-/// One process, as the proxy knows it.
-pub(crate) struct Endpoint {
-    epoch: watch::Receiver<Revision>,
-    lease: Option<Lease>,
-    gate: Gate,
-    socket: PathBuf,
-    /// The value of `$PORT`, if the runner chose it.
-    chosen_port: Option<u16>,
-    /// Notified when the gateway cannot connect.
-    pub refused: Notify,
-    user: u32,
-    /// Places for the calls that it takes, and for those that it makes. The latter leave it connections to its local API.
-    taken: Arc<Semaphore>,
-    made: Arc<Semaphore>,
-    from_gateway: Arc<Semaphore>,
-    pub activity: ActivityMeter,
-}
-
-impl Endpoint {
-    /// An exclusive agent has a `lease`.
-    pub(crate) fn new(
-        files: &InputFiles,
-        chosen_port: Option<u16>,
-        epoch: watch::Receiver<Revision>,
-        lease: Option<Lease>,
-        gate: Gate,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            epoch,
-            lease,
-            gate,
-            socket: files.dir.join(SOCKET),
-            chosen_port,
-            refused: Notify::new(),
-            user: files.owner.map_or(Uid::effective().as_raw(), |owner| owner.user),
-            taken: places(PROXIED_IN / 2),
-            made: places(PROXIED_OUT / 2),
-            from_gateway: places(GATEWAY_CONNECTIONS / 2),
-            activity: ActivityMeter::new(),
-        })
-    }
-
-    fn acts_under(&self, epoch: Revision) -> bool {
-        epoch != 0 && *self.epoch.borrow() == epoch && self.lease.as_ref().is_none_or(Lease::live)
-    }
-
-    fn has_gateway_calls(&self) -> bool {
-        self.from_gateway.available_permits() < GATEWAY_CONNECTIONS as usize / 2
-    }
-
-    /// Refuses new calls, and waits for those in flight. Only the gateway's get the whole `grace`, because it ends them itself in an
-    /// emergency stop. They do not when the runner is `exiting`, which leaves little time for the process itself.
-    pub(crate) async fn drain(&self, grace: Duration, exiting: &CancellationToken) {
-        let _ = timeout(grace.min(DRAIN), self.activity.drain()).await;
-        let finished = async {
-            while self.has_gateway_calls() {
-                sleep(CHECK).await;
-            }
-        };
-        let _ = timeout(grace.saturating_sub(DRAIN), exiting.run_until_cancelled(finished)).await;
-    }
-
-    /// Passes a request of this process on to the agent that its path names.
-    pub(crate) async fn call(
-        &self,
-        hub: &AgentHub,
-        request: Request<()>,
-        body: Body,
-    ) -> Result<Response, Problem> {
-        let agent = name_in(request.uri(), PATH)?;
-        let outbound = Outbound::of(request.into_parts().0, body, 3, "http")?;
-        let call = ProxyCall {
-            stamp: hub.stamp()?,
-            agent,
-            choice: outbound.choice,
-        };
-        let facilities = &hub.facilities;
-        let places = (
-            self.activity.outgoing(),
-            place(&self.made, "this agent has", PROXIED_OUT / 2)?,
-            place(
-                &facilities.proxy.made,
-                "the agents in this container have",
-                PROXIED_OUT,
-            )?,
-        );
-        // Waiting here as well lets a failed save be reported before anything is sent.
-        self.gate.pass().await?;
-        let mut stream = facilities
-            .uplink
-            .open(&RunnerCall::Proxy)
-            .await
-            .map_err(ProxyError::NoSession)?;
-        let asked = async {
-            wire::write_frame(&mut stream, &call, MAX_PROXY_FRAME_BYTES).await?;
-            wire::read_frame::<Result<ProxyPeer, ProxyError>, _>(&mut stream, MAX_PROXY_FRAME_BYTES).await
-        };
-        let Ok(Ok(Some(answer))) = timeout(REACH, asked).await else {
-            return Err(ProxyError::NoStream(
-                "the manager did not respond, and nothing was sent: try again".into(),
-            )
-            .into());
-        };
-        let (stream, gate) = self.gate.hold_request(stream);
-        let until = async move {
-            let _held = (places, gate);
-            pending().await
-        };
-        outbound.send(stream, &answer?, until).await
-    }
 }
 
 fn places(count: u32) -> Arc<Semaphore> {
@@ -220,6 +108,8 @@ pub(crate) struct Proxy {
     endpoints: Mutex<BTreeMap<PlacementId, Arc<Endpoint>>>,
     made: Arc<Semaphore>,
     taken: Semaphore,
+    from_gateway: Arc<Semaphore>,
+    from_links: Arc<Semaphore>,
 }
 
 impl Default for Proxy {
@@ -228,15 +118,20 @@ impl Default for Proxy {
             endpoints: Mutex::default(),
             made: places(PROXIED_OUT),
             taken: Semaphore::new(PROXIED_IN as usize),
+            from_gateway: places(GATEWAY_CONNECTIONS),
+            from_links: places(LINK_CONNECTIONS),
         }
     }
 }
 
 /// A connection to a target, with what a call to an agent holds.
 struct Connected {
-    socket: Either<Socket, Held<Socket>>,
-    lease: Option<Lease>,
-    place: Option<(OwnedSemaphorePermit, InFlight)>,
+    socket: Box<dyn Duplex>,
+    /// A port of the container has none.
+    endpoint: Option<Arc<Endpoint>>,
+    /// The shares of the replica's limit and of the container's.
+    permits: [Option<OwnedSemaphorePermit>; 2],
+    call: Option<InFlight>,
 }
 
 impl Proxy {
@@ -258,7 +153,13 @@ impl Proxy {
     ) -> Result<(), WireError> {
         let connected = self.connect(target, via).await;
         wire::write_frame(&mut stream, &connected.as_ref().map(drop), MAX_PROXY_FRAME_BYTES).await?;
-        let Ok(Connected { socket, lease, place }) = connected else {
+        let Ok(Connected {
+            socket,
+            endpoint,
+            permits: [own, _shared],
+            call,
+        }) = connected
+        else {
             return Ok(stream.shutdown().await?);
         };
         let over = CancellationToken::new();
@@ -271,13 +172,19 @@ impl Proxy {
             Either::Right(socket)
         };
         let fenced = async {
-            match &lease {
+            match endpoint.as_ref().and_then(|endpoint| endpoint.lease.as_ref()) {
                 Some(lease) => lease.ended().await,
                 None => pending().await,
             }
         };
         let abandoned = stream.abandoned();
         let carried = async {
+            if let Some(endpoint) = endpoint.as_ref().filter(|_| via.is_lasting()) {
+                let _own = own;
+                drop(call);
+                return lasting::carry(stream, target, endpoint).await;
+            }
+            let place = Some((own, call));
             if via != Via::Gateway {
                 let _place = place;
                 return crate::http::splice(stream, target).await;
@@ -293,7 +200,7 @@ impl Proxy {
             biased;
             () = fenced => Ok(()),
             carried = carried => Ok(carried?),
-            () = abandoned, if via == Via::Gateway => Ok(()),
+            () = abandoned, if via == Via::Gateway || via.is_lasting() => Ok(()),
         }
     }
 
@@ -302,9 +209,10 @@ impl Proxy {
             ProxyTarget::Port(port) => {
                 return Ok(Connected {
                     // A port of the container belongs to no agent, so it has no gate.
-                    socket: Either::Left(Either::Left(to_port(port).await?)),
-                    lease: None,
-                    place: None,
+                    socket: Box::new(to_port(port).await?),
+                    endpoint: None,
+                    permits: [None, None],
+                    call: None,
                 });
             }
             ProxyTarget::Agent {
@@ -325,26 +233,51 @@ impl Proxy {
         // A call in flight may be waiting for this one, such as the answer to an MCP server's question.
         let is_finishing = via == Via::Gateway && endpoint.has_gateway_calls();
         let call = endpoint.activity.incoming(is_finishing).ok_or_else(stopping)?;
-        let place = match via {
-            Via::Gateway => place(&endpoint.from_gateway, "the replica has", GATEWAY_CONNECTIONS / 2)?,
-            Via::Api | Via::Agent => place(&endpoint.taken, "the replica has", PROXIED_IN / 2)?,
+        let shared = match via {
+            Via::Gateway | Via::Tcp => Some(place(
+                &self.from_gateway,
+                "the container has",
+                GATEWAY_CONNECTIONS,
+            )?),
+            Via::Link => Some(place(&self.from_links, "the container has", LINK_CONNECTIONS)?),
+            Via::Api | Via::Agent => None,
         };
-        let socket = self.dial(&endpoint, port).await.inspect_err(|_| {
-            if via == Via::Gateway {
+        let permits = [Some(endpoint.admit(via)?), shared];
+        let source = if via.is_lasting() {
+            Source::Container
+        } else {
+            Source::Loopback
+        };
+        let socket = self.dial(&endpoint, port, source).await.inspect_err(|_| {
+            if matches!(via, Via::Gateway | Via::Tcp) {
                 endpoint.refused.notify_one();
             }
         })?;
+        let socket: Box<dyn Duplex> = match socket {
+            Either::Left(tcp) if via.is_lasting() => {
+                let relayed =
+                    RelayedTcp::new(tcp).map_err(|error| ProxyError::Unreachable(error.to_string()))?;
+                Box::new(endpoint.gate.hold(relayed))
+            }
+            socket => Box::new(endpoint.gate.hold(socket)),
+        };
         Ok(Connected {
-            socket: endpoint.gate.hold(socket),
-            lease: endpoint.lease.clone(),
-            place: Some((place, call)),
+            socket,
+            endpoint: Some(endpoint),
+            permits,
+            call: Some(call),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
+    use tokio::sync::watch;
+
     use super::*;
+    use crate::{agents::inputs::InputFiles, files::sync::Gate, ports::ownership::Ownership};
 
     #[tokio::test]
     async fn a_placement_is_reached_only_under_its_epoch() {
@@ -368,7 +301,7 @@ mod tests {
         };
         proxy.endpoints().insert(
             PlacementId(1),
-            Endpoint::new(&files, None, told, None, Gate::default()),
+            Endpoint::new(&files, (None, Ownership::default()), told, None, Gate::default()),
         );
         assert!(!reached(0).await && !reached(7).await);
         epoch.send_replace(7);

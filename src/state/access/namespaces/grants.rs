@@ -8,7 +8,7 @@
 //!
 //! | grant | while it is withdrawn |
 //! |---|---|
-//! | reach | the hub and the proxy see the spec without those entries, and `depends_on` ignores them |
+//! | reach | the hub, the proxy and links see the spec without those entries, and `depends_on` ignores them |
 //! | host | the gateway does not serve it, and another agent may take it |
 //! | priority | the namespace's `max_priority` applies |
 //! | user | the replicas stop, and no filter accepts a container for them |

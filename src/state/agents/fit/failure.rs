@@ -91,6 +91,10 @@ pub enum FilterFailure<'a> {
     CannotKeepImage,
     /// The container's runner would ignore `bundles.parts`.
     CannotJoinParts,
+    /// The container's runner has neither links nor `expose = "tcp"`.
+    CannotCarryTcp,
+    /// The container cannot close ports, and has agents of another namespace.
+    OpenPorts,
     /// The replica's state directory is on a machine that has just rebooted, and is about to be ready.
     AwaitsReboot,
     /// An admin has withdrawn the agent's `user` from its namespace.

@@ -54,6 +54,10 @@ impl fmt::Display for FilterFailure<'_> {
             Self::CannotJoinParts => {
                 f.write_str("has a runner older than 0.5, which cannot use `bundles.parts`")
             }
+            Self::CannotCarryTcp => {
+                f.write_str("has a runner older than 0.5, which cannot carry TCP connections")
+            }
+            Self::OpenPorts => f.write_str("cannot close ports, and has agents of another namespace"),
             Self::OldRunner => f.write_str("has a runner older than 0.2, which cannot run this spec"),
             Self::RunnerBefore03 => {
                 f.write_str("has a runner older than 0.3, which needs `health.port` and cannot expose keys")
@@ -108,10 +112,11 @@ impl FilterFailure<'_> {
             Self::OtherNamespace => {
                 "wait for a pool to add a container, or ask an admin to raise the pool's `max`"
             }
+            Self::OpenPorts => "add a container for this namespace, or one that runs as root",
             Self::CannotKeepImage => "upgrade the managers' `adoption.binary`",
             Self::UnsavedElsewhere => "`quorate cluster health` names the container that has it",
             Self::AwaitsReboot => "wait: it moves within a few minutes if its container does not return",
-            Self::OldRunner | Self::RunnerBefore03 | Self::CannotJoinParts => {
+            Self::OldRunner | Self::RunnerBefore03 | Self::CannotJoinParts | Self::CannotCarryTcp => {
                 "upgrade the runner in one of them"
             }
             Self::RunnerBefore04 => {
@@ -167,6 +172,10 @@ impl FilterFailure<'_> {
             Self::CannotJoinParts => {
                 format!("{n} {has} a runner older than 0.5, which cannot use `bundles.parts`")
             }
+            Self::CannotCarryTcp => {
+                format!("{n} {has} a runner older than 0.5, which cannot carry TCP connections")
+            }
+            Self::OpenPorts => format!("{n} cannot close ports, and {has} agents of another namespace"),
             Self::OldRunner => format!("{n} {has} a runner older than 0.2"),
             Self::RunnerBefore03 => {
                 format!("{n} {has} a runner older than 0.3, which needs `health.port` and cannot expose keys")

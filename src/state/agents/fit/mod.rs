@@ -18,7 +18,7 @@ use crate::{
     State,
     model::{
         Agent, AgentId, AgentSpec, Constraints, Container, ContainerId, ContainerState, Dependency, Domain,
-        HealthStatus, Namespace, ReplicaId, Resources,
+        FirewallState, HealthStatus, Namespace, POOL_LABEL, ReplicaId, Resources,
     },
 };
 
@@ -177,8 +177,12 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.has_code_parts() && !capabilities.is_0_5_or_later() {
             return Err(FilterFailure::CannotJoinParts);
         }
+        if self.spec.needs_tcp_streams() && !capabilities.is_0_5_or_later() {
+            return Err(FilterFailure::CannotCarryTcp);
+        }
         self.anti_affinity(offer.container)?;
         self.ports(offer.container)?;
+        self.open_ports(offer.container)?;
         match &self.crowded {
             Some(replicas) if replicas.near(offer.container) > 0 => Err(FilterFailure::SameEngine),
             _ => self.tenant(offer.container),
@@ -237,8 +241,49 @@ impl<'a> FeasibilityChecker<'a> {
                 .placed(container.id)
                 .is_some_and(|placed| placed.ports.contains(port))
         };
-        let port = self.spec.ports.iter().copied().find(taken);
+        let local_ports = self.spec.links.iter().filter_map(|link| link.local_port);
+        let port = self.spec.ports.iter().copied().chain(local_ports).find(taken);
+        port.map_or(Ok(()), |port| Err(FilterFailure::PortTaken { port }))?;
+        // Links with the same local port share a listener, which leaves no room for another agent's server.
+        if self.spec.ports.is_empty() || self.state.index.linking.is_empty() {
+            return Ok(());
+        }
+        let neighbours = self
+            .state
+            .placements_in(container.id)
+            .filter(|one| one.takes_room());
+        let links = neighbours
+            .filter_map(|one| self.state.spec_of(one))
+            .flat_map(|spec| &spec.links);
+        let port = links
+            .filter_map(|link| link.local_port)
+            .find(|port| self.spec.ports.contains(port));
         port.map_or(Ok(()), |port| Err(FilterFailure::PortTaken { port }))
+    }
+
+    /// An adopted container without a firewall holds the agents of one namespace. Those of pools have a tenant anyway.
+    fn open_ports(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
+        let firewall = container.assessment.as_ref().and_then(|host| host.firewall);
+        let is_open = firewall.is_some_and(|state| state != FirewallState::Active)
+            && container.adoption.as_ref().is_some_and(|one| one.adopted)
+            && container.labels.engine.get(POOL_LABEL).is_none();
+        if !is_open || self.tie.is_some() || self.state.namespaces.is_empty() {
+            return Ok(());
+        }
+        let own = self.namespace.map(|one| &one.name);
+        let neighbours = self
+            .state
+            .placements_in(container.id)
+            .filter(|one| one.takes_room());
+        let is_exposed = neighbours.filter_map(|one| self.state.spec_of(one)).any(|other| {
+            (self.spec.closes_ports() || other.closes_ports())
+                && self.state.namespace_of(&other.name).map(|one| &one.name) != own
+        });
+        if is_exposed {
+            Err(FilterFailure::OpenPorts)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) fn deploying(id: u64, name: &str, fields: Value) -> Command {
     Command::Agent(AgentCommand::Deploy { id, spec })
 }
 
-pub(super) fn updating(id: u64, name: &str, fields: Value) -> Command {
+pub(in crate::tests) fn updating(id: u64, name: &str, fields: Value) -> Command {
     changing(id, AgentEdit::Update(spec_with(name, fields)))
 }
 
@@ -120,7 +120,7 @@ pub(super) fn creating_token(id: u64, role: Role, names: &str) -> Command {
 
 /// Checks that a command was rejected with these words.
 #[track_caller]
-pub(super) fn assert_rejected(result: Result, words: &str) {
+pub(in crate::tests) fn assert_rejected(result: Result, words: &str) {
     let text = result.expect_err(words).to_string();
     assert!(text.contains(words), "`{words}` is not in: {text}");
 }
@@ -140,7 +140,7 @@ impl StateFixture {
     }
 
     /// Applies a command from a token that is limited to these namespaces.
-    pub(super) fn apply_in(&mut self, names: &str, command: Command) -> Result {
+    pub(in crate::tests) fn apply_in(&mut self, names: &str, command: Command) -> Result {
         self.revision += 1;
         let (at, by, key) = (Timestamp(self.revision), member(names), None);
         let reply = self
@@ -165,7 +165,7 @@ impl StateFixture {
         bench
     }
 
-    pub(super) fn apply_each(&mut self, commands: impl IntoIterator<Item = Command>) {
+    pub(in crate::tests) fn apply_each(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             self.apply(command).unwrap();
         }

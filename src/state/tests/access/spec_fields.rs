@@ -72,6 +72,14 @@ const HARMLESS: &[(&str, &str)] = &[
         "it applies in the agent's own container, and to networks and volumes of its namespace",
     ),
     (
+        "links.port links.local_port links.name",
+        "it selects among the declared ports of an agent that the namespace may reach, and only the replica can use the link",
+    ),
+    (
+        "publish",
+        "it needs a grant of the image policy, and opens only the agent's own listeners",
+    ),
+    (
         "container.as_image_user container.user container.publish.port container.publish.host_port container.publish.host_ip \
          container.publish.udp",
         "it needs a grant of the image policy, and concerns only the agent's own container",
@@ -133,6 +141,12 @@ fn foreign_values() -> Vec<(&'static str, Value, &'static str)> {
             json!({"depends_on": [{"agent": AgentId(9)}]}),
             "starts with `shop-`",
         ),
+        (
+            "links.agent",
+            json!({"links": [{"agent": "bank-db"}]}),
+            "update shop --reach bank",
+        ),
+        ("any_listener", json!({"any_listener": true}), "`any_listener`"),
         (
             "subscribe",
             json!({"subscribe": ["bank.>"]}),

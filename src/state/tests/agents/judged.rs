@@ -17,6 +17,7 @@ fn a_rollback_and_a_revert_keep_a_token_from_version_5() {
         for command in ["crash", "other"] {
             let mut world = World::at_version(version, json!({}));
             let policy = GatewayPolicy {
+                tcp: None,
                 public: vec!["*".parse().unwrap()],
                 hosts: None,
             };

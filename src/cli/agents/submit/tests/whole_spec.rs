@@ -25,6 +25,7 @@ allow.call                   | back   | [a, b] | [a]
 allow.read                   | back   | [a.x, b.x] | [a.x]
 allow.send                   | back   | [a, b] | [a]
 anti_affinity                | back   | [{agent: a}] | [{by: zone}]
+any_listener                 | back   | true | false
 args                         | back   | [a] | [b, c]
 at_most_once                 | back   | true | false | {kind: job}
 autoscale.min                | back   | 1 | 2 | {replicas: 3, autoscale: {}}
@@ -92,6 +93,7 @@ keys.max_keys                | back   | 7 | 8 | {keyed: true}
 keys.max_timers              | back   | 7 | 8 | {keyed: true}
 kind                         | back   | job | service
 labels.team                  | back   | a | b
+links                        | back   | [{agent: a}] | [{agent: b, port: 80, local_port: 81, name: C}]
 local_api                    | back   | loopback | socket
 mailbox.ack_seconds          | back   | 7 | 8
 mailbox.max_attempts         | back   | 7 | 8
@@ -103,6 +105,7 @@ ports                        | back   | [80] | [81, 82]
 preemptible                  | back   | true | false
 priority                     | back   | 7 | 8
 progress_seconds             | back   | 30 | 40
+publish                      | narrow | [80] | [] | {ports: [80]}
 rebalance                    | back   | true | false
 replicas                     | stays  | 2 | 3
 resources.cpu_millis         | back   | 7 | 8

@@ -8,8 +8,9 @@
     serve.py mcp-stdio MODULE:SERVER
     serve.py gunicorn|uvicorn|streamlit ARGS...
 
-Without `--port`, only the gateway can connect. The gateway serves an agent both below `/NAME/` and on a host name of its own, so
-the path prefix cannot be configured once: it is taken from each request. This file needs only the standard library.
+Servers listen on loopback or the socket, unless the spec publishes their `--port`. The gateway serves an agent both below
+`/NAME/` and on a host name of its own, so the path prefix cannot be configured once: it is taken from each request. This file needs
+only the standard library.
 """
 
 from __future__ import annotations
@@ -64,6 +65,11 @@ if "sqlite" in database.get("ENGINE", "") and path.startswith(code + os.sep) and
 
 def module(name: str) -> Any:
     return import_module(name)
+
+
+def listen_host() -> str:
+    """The runner sets this variable if others are meant to connect directly."""
+    return os.environ.get("QUORATE_LISTEN_HOST", "127.0.0.1")
 
 
 def note(text: str) -> None:
@@ -225,6 +231,9 @@ def gunicorn(args: list[str]) -> None:
     prepare_django()
     sys.argv = ["gunicorn", *args]
     server = module("gunicorn.app.wsgiapp").WSGIApplication("%(prog)s [OPTIONS] [APP_MODULE]")
+    # With $PORT, gunicorn's default is to listen on all addresses.
+    if "PORT" in os.environ and server.cfg.bind == [f"0.0.0.0:{os.environ['PORT']}"]:
+        server.cfg.set("bind", f"{listen_host()}:{os.environ['PORT']}")
     worker, plain_load = str(server.cfg.settings["worker_class"].get()), server.load
     if worker in WSGI_WORKERS:
         server.load = lambda: wsgi_with_prefix(plain_load())
@@ -236,6 +245,7 @@ def gunicorn(args: list[str]) -> None:
 def streamlit(args: list[str]) -> None:
     for name, value in ("PORT", os.environ.get("PORT", "8501")), ("HEADLESS", "true"), ("FILE_WATCHER_TYPE", "none"):
         os.environ.setdefault(f"STREAMLIT_SERVER_{name}", value)
+    os.environ.setdefault("STREAMLIT_SERVER_ADDRESS", listen_host())
     os.execv(sys.executable, [sys.executable, "-m", "streamlit", *args])
 
 
@@ -301,15 +311,17 @@ def adk_parent(target: str) -> str:
     return parent
 
 
-def adk_on_socket(config: Any) -> None:
-    """ADK rejects the gateway's host name. Only the runner can connect to the socket, and the gateway has checked `Origin`."""
+def adk_for_gateway(config: Any, on_socket: bool) -> None:
+    """On a local address, ADK rejects the gateway's host name. The gateway has checked that and `Origin`."""
     app = config.loaded_app
 
     async def call(scope: dict[str, Any], receive: Any, send: Any) -> None:
         headers = [pair for pair in scope.get("headers", ()) if pair[0] not in (b"host", b"origin")]
         await app({**scope, "headers": [(b"host", b"localhost"), *headers]}, receive, send)
 
-    config.loaded_app, config.uds = call, os.environ["QUORATE_LISTEN_SOCKET"]
+    config.loaded_app = call
+    if on_socket:
+        config.uds = os.environ["QUORATE_LISTEN_SOCKET"]
 
 
 def adk_storage(command: Any, args: list[str]) -> list[str]:
@@ -396,7 +408,7 @@ def serve(kind: str, target: str, args: list[str]) -> None:
     os.chdir(take(args, "--dir") or ".")
     sys.path[0] = os.getcwd()
     given = take(args, "--port")
-    host, port = "0.0.0.0" if given else "127.0.0.1", int(given or os.environ.get("PORT") or 8000)
+    host, port = listen_host() if given else "127.0.0.1", int(given or os.environ.get("PORT") or 8000)
     # A module in a plain directory imports its neighbours by their bare names.
     directory = os.path.join(".", *target.partition(":")[0].split(".")[:-1])
     if ":" in target and not os.path.exists(os.path.join(directory, "__init__.py")):
@@ -410,8 +422,8 @@ def serve(kind: str, target: str, args: list[str]) -> None:
     elif kind == "streamlit-app":
         streamlit(["run", target, "--server.address", host, "--server.port", str(port), *args])
     elif kind in ("chainlit", "langgraph", "adk", "adk-agent"):
-        if kind.startswith("adk") and not given:
-            after_uvicorn_loads(adk_on_socket)
+        if kind.startswith("adk") and host == "127.0.0.1":
+            after_uvicorn_loads(lambda config: adk_for_gateway(config, on_socket=not given))
         serve_agents(kind, target, ["--host", host, "--port", str(port), *args])
     elif kind == "mcp-stdio":
         load(target).run()

@@ -84,6 +84,7 @@ function capabilities({ capabilities: reported, assessment: host, resources, use
   return keyValues([
     ["Platform", `${reported.platform}, kernel ${host.kernel}`],
     ["Runner", reported.runner],
+    ["Agents' ports", host.firewall === "active" ? "Closed unless published" : "Open to the container's network"],
     ["CPUs", count(host.cpus) + limit(host.cpu_limit_millis, cores)],
     ["Memory", bytes(host.memory_bytes) + limit(host.memory_limit_bytes, bytes)],
     ["Disk", `${bytes(host.disk_free_bytes)} free of ${bytes(host.disk_bytes)}`],

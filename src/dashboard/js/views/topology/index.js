@@ -95,6 +95,15 @@ function changeList(migrations, { changes }) {
   );
 }
 
+/** @param {{ from: string, to: string, port: number | null, problem: string | null }[]} links */
+function linkList(links) {
+  const items = links.map(({ from, to, port, problem }) => {
+    const text = [`${from} connects to ${to}${port ? ` on port ${port}` : ""}. `, problem && h("span.muted", reasonText(problem))];
+    return h("li", h("span.spacer", text));
+  });
+  return card({ title: "Links" }, h("ul.changes", { "aria-label": "Links" }, items));
+}
+
 const NO_CONTAINERS = {
   icon: "container",
   title: "No containers yet",
@@ -151,6 +160,7 @@ export default function topologyView(page) {
         controls(page, topology.data, log.recent()[0]),
         h("div", { ref: measure }, width > 0 && loaded(topology, map)),
       ),
+      topology.data?.links.length > 0 && linkList(topology.data.links),
       changeList(topology.data?.migrations ?? [], log),
     ];
   };

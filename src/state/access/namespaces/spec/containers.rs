@@ -111,7 +111,7 @@ impl SpecCheck<'_> {
     }
 
     /// Rejects a setting that would reach beyond every namespace.
-    fn unset(&self, field: &str, is_unset: bool) -> Verdict {
+    pub(super) fn unset(&self, field: &str, is_unset: bool) -> Verdict {
         is_unset.then_some(()).ok_or_else(|| {
             Rejection::Forbidden(format!(
                 "`{field}` gives access to the engine's machine, which reaches beyond namespace `{}`: remove it, or ask an admin \

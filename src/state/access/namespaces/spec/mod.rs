@@ -17,7 +17,7 @@ use crate::{
     State,
     command::Rejection,
     model::{
-        Affinity, AgentSpec, BundleId, Bundles, Dependency, Expose, HostName, Injection, Namespace,
+        Affinity, AgentSpec, BundleId, Bundles, Dependency, Expose, HostName, Injection, Link, Namespace,
         NamespaceName, Scope, WebhookSignature,
         hub::{AddressPattern, Allow},
         name_prefix,
@@ -118,6 +118,10 @@ impl SpecCheck<'_> {
             expose,
             container,
             depends_on,
+            links,
+            any_listener,
+            // The image policy decides on this.
+            publish: _,
             files: _,
             // These concern only the agent's own processes and data.
             command: _,
@@ -172,6 +176,7 @@ impl SpecCheck<'_> {
                 .iter()
                 .try_for_each(|name| self.own("env", name))?;
             self.user(user.as_deref())?;
+            self.unset("any_listener", !any_listener)?;
             self.image(image.as_deref(), image_digest.as_deref(), image_upload.as_deref())?;
             bundles
                 .as_deref()
@@ -195,6 +200,18 @@ impl SpecCheck<'_> {
             let mut earlier = self.current.into_iter().flat_map(|current| &current.depends_on);
             if !earlier.any(|one| one.agent == *agent) {
                 check_reach(self.namespace, "depends_on", agent, Some(agent.as_str()))?;
+            }
+        }
+        for Link {
+            agent,
+            port: _,
+            local_port: _,
+            name: _,
+        } in links
+        {
+            let mut earlier = self.current.into_iter().flat_map(|current| &current.links);
+            if !earlier.any(|one| one.agent == *agent) {
+                check_reach(self.namespace, "links", agent, Some(agent.as_str()))?;
             }
         }
         allow.as_deref().map_or(Ok(()), |allow| self.allow(allow))?;

@@ -1,0 +1,199 @@
+//! The nftables table `inet quorate`. Its rules never change, and all runners of a network namespace share it.
+//!
+//! The kernel knows the user of a socket only for packets that leave it. So a connection is judged by its SYN-ACK, which has the
+//! listener's user. The caller's user travels in the connection's mark. No later packet is judged, so connections that are older
+//! than the table are not affected.
+//!
+//! An element can outlive its runner, and must not harm the machine's own services then. Those without a timeout name only users
+//! that are reserved for agents. The only set that names a port without a user expires within seconds.
+
+use std::{ffi::CStr, io, time::Duration};
+
+use netlink_bindings::nftables::{CtKeys, MetaKeys, PayloadBase};
+use nix::libc;
+
+use super::{
+    commands::{COMMAND_NETWORK, Command},
+    netlink::{self, Chain, Field, Set, Step},
+};
+use crate::model::BRIDGE_PREFIX;
+
+const USER_TYPE: u32 = 24;
+const MARK_TYPE: u32 = 19;
+const PORT_TYPE: u32 = 13;
+
+/// How long a published port stays open, and a shared user's stays closed, without a runner.
+const WITHOUT_RUNNER: Option<Duration> = Some(Duration::from_secs(600));
+
+/// How long a port counts as held after it was last seen.
+const UNTIL_NEXT_SCAN: Option<Duration> = Some(Duration::from_secs(3));
+
+const fn set(name: &'static CStr, key: &'static [u32], timeout: Option<Duration>) -> Set {
+    let key_bytes = match key {
+        [PORT_TYPE] => 2,
+        _ => 4 * key.len() as u32,
+    };
+    Set {
+        name,
+        key,
+        key_bytes,
+        timeout,
+    }
+}
+
+/// The users that replicas have for themselves.
+static AGENTS: Set = set(c"agents", &[USER_TYPE], None);
+/// Those of them whose ports are closed.
+static CLOSED: Set = set(c"closed", &[USER_TYPE], None);
+/// Each user of an agent with its own mark. A rule cannot compare two fields.
+static OWN: Set = set(c"own", &[USER_TYPE, MARK_TYPE], None);
+static PUBLISHED: Set = set(c"published", &[USER_TYPE, PORT_TYPE], WITHOUT_RUNNER);
+/// The closed ports of users that other programs may have too.
+static DECLARED: Set = set(c"declared", &[USER_TYPE, PORT_TYPE], WITHOUT_RUNNER);
+/// The closed ports that are listened on, and the marks that may connect to them.
+static HELD: Set = set(c"held", &[PORT_TYPE], UNTIL_NEXT_SCAN);
+static HOLDERS: Set = set(c"holders", &[MARK_TYPE, PORT_TYPE], UNTIL_NEXT_SCAN);
+
+const USER: Field = Field::Meta(MetaKeys::Skuid);
+const MARK: Field = Field::Connection(CtKeys::Mark);
+const SOURCE_PORT: Field = Field::Header(PayloadBase::TransportHeader, 0, 2);
+const PORT: Field = Field::Header(PayloadBase::TransportHeader, 2, 2);
+const ADDRESS: Field = Field::Header(PayloadBase::NetworkHeader, 16, 4);
+
+/// The mark of root's connections: "quor". Zero is the mark of all other hosts.
+const ROOT: u32 = 0x7175_6f72;
+
+const SYN: u8 = 0x02;
+const ACK: u8 = 0x10;
+const STATE_UNTRACKED: u32 = 1 << 6;
+const STATUS_DNAT: u32 = 1 << 5;
+
+fn is(field: Field, number: u32) -> Step {
+    Step::Is(field, number.to_ne_bytes().into())
+}
+
+fn has_bit(key: CtKeys, bit: u32, is_set: bool) -> Step {
+    let value = if is_set { bit } else { 0 };
+    Step::Masked(
+        Field::Connection(key),
+        bit.to_ne_bytes().into(),
+        value.to_ne_bytes().into(),
+    )
+}
+
+fn protocol(number: i32) -> Step {
+    Step::Is(Field::Meta(MetaKeys::L4Proto), vec![number as u8])
+}
+
+fn tcp() -> Step {
+    protocol(libc::IPPROTO_TCP)
+}
+
+fn handshake(flags: u8) -> Step {
+    Step::Masked(
+        Field::Header(PayloadBase::TransportHeader, 13, 1),
+        vec![SYN | ACK],
+        vec![flags],
+    )
+}
+
+fn loopback() -> Step {
+    is(Field::Meta(MetaKeys::Oif), 1)
+}
+
+fn ipv4() -> Step {
+    Step::Is(Field::Meta(MetaKeys::Nfproto), vec![libc::NFPROTO_IPV4 as u8])
+}
+
+fn command(command: Command) -> Vec<Step> {
+    let own = || [Step::MarkWith(USER), Step::Add(&OWN, vec![USER, MARK])];
+    let agent = || [&own()[..], &[Step::Add(&AGENTS, vec![USER])]].concat();
+    let effect = match command {
+        Command::Check => vec![],
+        Command::Close => [agent(), vec![Step::Add(&CLOSED, vec![USER])]].concat(),
+        Command::Open => [agent(), vec![Step::Remove(&CLOSED, vec![USER])]].concat(),
+        Command::Publish => vec![Step::Add(&PUBLISHED, vec![USER, PORT])],
+        Command::Declare => [&own()[..], &[Step::Add(&DECLARED, vec![USER, PORT])]].concat(),
+        Command::Forget => vec![
+            Step::Remove(&PUBLISHED, vec![USER, PORT]),
+            Step::Remove(&DECLARED, vec![USER, PORT]),
+        ],
+        Command::Admit => vec![Step::MarkWith(USER), Step::Add(&HOLDERS, vec![MARK, PORT])],
+        // These affect every user, so only root may send them.
+        Command::Hold => vec![is(USER, 0), Step::Add(&HELD, vec![PORT])],
+        Command::Release => vec![is(USER, 0), Step::Remove(&HELD, vec![PORT])],
+    };
+    let address = Step::Is(ADDRESS, command.address().octets().into());
+    [
+        vec![ipv4(), address, protocol(libc::IPPROTO_UDP)],
+        effect,
+        vec![Step::Drop],
+    ]
+    .concat()
+}
+
+/// Creates the table, or restores its rules. It needs `CAP_NET_ADMIN`. Blocks.
+///
+/// # Errors
+/// The kernel's.
+pub fn install() -> io::Result<()> {
+    let chain = |name, hook, rules| Chain { name, hook, rules };
+    let call = vec![
+        vec![is(USER, 0), Step::Mark(ROOT)],
+        vec![Step::In(&AGENTS, vec![USER]), Step::MarkWith(USER)],
+        vec![tcp(), Step::In(&DECLARED, vec![USER, PORT]), Step::MarkWith(USER)],
+    ];
+    let answer = vec![
+        vec![is(MARK, ROOT), Step::Return],
+        vec![Step::In(&OWN, vec![USER, MARK]), Step::Return],
+        vec![tcp(), Step::In(&PUBLISHED, vec![USER, SOURCE_PORT]), Step::Return],
+        // If the machine does not track its loopback traffic, not even the runner has a mark.
+        vec![
+            loopback(),
+            has_bit(CtKeys::State, STATE_UNTRACKED, true),
+            Step::Return,
+        ],
+        // The reset goes to the listener. After a mere drop its queue would fill, and it would turn to SYN cookies.
+        vec![tcp(), Step::In(&CLOSED, vec![USER]), Step::Reset],
+        vec![tcp(), Step::In(&DECLARED, vec![USER, SOURCE_PORT]), Step::Reset],
+    ];
+    let output = vec![
+        vec![
+            ipv4(),
+            Step::Is(ADDRESS, COMMAND_NETWORK.into()),
+            is(Field::Meta(MetaKeys::Skgid), 0),
+            Step::Jump(c"command"),
+        ],
+        vec![loopback(), tcp(), handshake(SYN), Step::Jump(c"call")],
+        vec![tcp(), handshake(SYN | ACK), Step::Jump(c"answer")],
+        // Docker lets every process of the machine reach every container. Agents may reach only the published ports.
+        vec![
+            Step::Is(Field::Meta(MetaKeys::Oifname), BRIDGE_PREFIX.into()),
+            Step::In(&AGENTS, vec![USER]),
+            Step::Is(Field::Connection(CtKeys::Direction), vec![0]),
+            has_bit(CtKeys::Status, STATUS_DNAT, false),
+            Step::Prohibit,
+        ],
+    ];
+    // A SYN-ACK with a SYN cookie has no socket, and so no user. These rules also refuse a caller at once.
+    let refuse = vec![
+        vec![is(MARK, ROOT), Step::Return],
+        vec![tcp(), Step::NotIn(&HOLDERS, vec![MARK, PORT]), Step::Reset],
+    ];
+    let input = vec![vec![
+        tcp(),
+        handshake(SYN),
+        Step::In(&HELD, vec![PORT]),
+        Step::Jump(c"refuse"),
+    ]];
+    let chains = [
+        chain(c"command", None, Command::ALL.map(command).into()),
+        chain(c"call", None, call),
+        chain(c"answer", None, answer),
+        chain(c"refuse", None, refuse),
+        chain(c"output", Some(libc::NF_INET_LOCAL_OUT), output),
+        chain(c"input", Some(libc::NF_INET_LOCAL_IN), input),
+    ];
+    let sets = [&AGENTS, &CLOSED, &OWN, &PUBLISHED, &DECLARED, &HELD, &HOLDERS];
+    netlink::install(c"quorate", &sets, &chains)
+}
