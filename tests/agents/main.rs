@@ -18,6 +18,7 @@ mod hub;
 mod images;
 mod migrations;
 mod namespaces;
+mod ports;
 mod processes;
 mod python;
 mod python_modules;
