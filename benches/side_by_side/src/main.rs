@@ -31,6 +31,7 @@
 //! | `files` | another measurement: incremental saves of state directories, beside Litestream and restic |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
+//! | `gateway::links` | another measurement: `pgbench` through a link, beside two nginx stream proxies |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
 //! | `outages` | another measurement: what callers see when a machine dies, during planned changes, and without a quorum |
 //! | `namespaces` | another measurement: reads and lists with a token that is limited to a namespace |
@@ -106,6 +107,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
                             Some(Command::Files(options)) => files::run(options).await,
         Some(Command::Keys(options)) => keys::run(options).await,
                             Some(Command::Gateway(options)) => gateway::run(options).await,
+                            Some(Command::Links(options)) => gateway::links::run(options).await,
                             Some(Command::Nomad(options)) => nomad::run(options).await,
                             Some(Command::Outages(options)) => outages::run(options).await,
                             Some(Command::Namespaces(options)) => namespaces::run(options).await,

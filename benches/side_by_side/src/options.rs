@@ -34,6 +34,7 @@ pub enum Command {
     Files(crate::files::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
+    Links(crate::gateway::links::Options),
     Nomad(crate::nomad::Options),
     Outages(crate::outages::Options),
     Namespaces(crate::namespaces::Options),
@@ -51,6 +52,7 @@ impl Arguments {
                 | Command::Files(_)
                 | Command::Keys(_)
                 | Command::Gateway(_)
+                | Command::Links(_)
                 | Command::Nomad(_)
                 | Command::Outages(_)
                 | Command::Namespaces(_),

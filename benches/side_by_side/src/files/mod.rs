@@ -31,6 +31,7 @@ use tokio::process::Command;
 
 pub use self::options::Options;
 use self::options::Part;
+pub use self::postgres::Postgres;
 use crate::{
     cluster::RunDir,
     figure::{self, Figure},

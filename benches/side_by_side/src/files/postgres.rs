@@ -3,7 +3,11 @@
 //! The load is constant, so the lag is computed for evenly spaced times. The last writes are saved after the load has ended, which
 //! understates their lag: raise `--seconds` if there were only a few saves.
 
-use std::{fs, iter, path::PathBuf, time::SystemTime};
+use std::{
+    fs, iter,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use anyhow::{Context, Result};
 use nix::unistd::geteuid;
@@ -23,23 +27,57 @@ exec "$BIN/postgres" -D data -h 127.0.0.1 -k ''"#;
 
 const CLIENTS: u32 = 4;
 
+/// PostgreSQL's programs.
+pub struct Postgres {
+    pub programs: PathBuf,
+}
+
+impl Postgres {
+    /// Those in `directory`, or else the installed ones.
+    pub fn locate(directory: Option<&Path>) -> Result<Self> {
+        let programs = directory.map(Path::to_owned).or_else(installed);
+        let programs = programs
+            .context("install PostgreSQL, or name its programs with --postgres")?
+            .canonicalize()?;
+        Ok(Self { programs })
+    }
+
+    /// Runs a client of the server on a loopback port, and returns its output.
+    pub async fn client(&self, port: u16, program: &str, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new(self.programs.join(program));
+        // The user's `PG…` variables could name another server.
+        command.env_clear().env("PGDATABASE", "postgres");
+        command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", "postgres"]);
+        output_of(command.args(arguments)).await
+    }
+
+    /// Runs a built-in script of `pgbench`, and returns the transactions a second.
+    pub async fn rate(&self, port: u16, script: &str, clients: u32, seconds: u64) -> Result<f64> {
+        let (clients, seconds) = (clients.to_string(), seconds.to_string());
+        let arguments = ["-n", "-b", script, "-c", &clients, "-T", &seconds];
+        let output = self.client(port, "pgbench", &arguments).await?;
+        let rate = |line: &str| line.strip_prefix("tps = ")?.split(' ').next()?.parse().ok();
+        output
+            .lines()
+            .find_map(rate)
+            .with_context(|| format!("pgbench printed no rate:\n{output}"))
+    }
+}
+
 /// A running server with the tables of `pgbench`.
 struct Server {
     stage: Stage,
-    programs: PathBuf,
-    port: String,
+    postgres: Postgres,
+    port: u16,
 }
 
 impl Server {
     async fn start(run: &Run<'_>, name: &str, is_saved: bool) -> Result<Self> {
-        let programs = run.options.postgres.clone().or_else(installed);
-        let programs = programs
-            .context("install PostgreSQL, or name its programs with --postgres")?
-            .canonicalize()?;
+        let postgres = Postgres::locate(run.options.postgres.as_deref())?;
         let stage = Stage::with_separation(run, name).await?;
-        let [port] = free_ports()?.map(|port| port.to_string());
-        let mut spec =
-            json!({"checkpoint": {"directory": is_saved}, "env": {"BIN": programs, "PGPORT": port}});
+        let [port] = free_ports()?;
+        let env = json!({"BIN": postgres.programs, "PGPORT": port.to_string()});
+        let mut spec = json!({"checkpoint": {"directory": is_saved}, "env": env});
         // PostgreSQL refuses to run as root.
         if geteuid().is_root() {
             spec["user"] = json!("nobody");
@@ -47,7 +85,7 @@ impl Server {
         stage.deploy(AGENT, SCRIPT, spec).await?;
         let server = Self {
             stage,
-            programs,
+            postgres,
             port,
         };
         if let Err(error) = until("the start of PostgreSQL", async || {
@@ -64,32 +102,11 @@ impl Server {
     }
 
     async fn client(&self, program: &str, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new(self.programs.join(program));
-        // The user's `PG…` variables could name another server.
-        command.env_clear().env("PGDATABASE", "postgres").args([
-            "-h",
-            "127.0.0.1",
-            "-p",
-            &self.port,
-            "-U",
-            "postgres",
-        ]);
-        output_of(command.args(arguments)).await
+        self.postgres.client(self.port, program, arguments).await
     }
 
-    /// Returns the transactions a second.
     async fn load(&self, seconds: u64) -> Result<f64> {
-        let output = self
-            .client(
-                "pgbench",
-                &["-n", "-c", &CLIENTS.to_string(), "-T", &seconds.to_string()],
-            )
-            .await?;
-        let rate = |line: &str| line.strip_prefix("tps = ")?.split(' ').next()?.parse().ok();
-        output
-            .lines()
-            .find_map(rate)
-            .with_context(|| format!("pgbench printed no rate:\n{output}"))
+        self.postgres.rate(self.port, "tpcb-like", CLIENTS, seconds).await
     }
 
     /// Waits until all writes so far are saved. One more transaction makes sure that a save follows.

@@ -2,6 +2,7 @@
 //!
 //! The agent is another nginx that answers from memory, so the figures show the cost of the proxies alone.
 
+pub mod links;
 mod stage;
 mod wrk;
 

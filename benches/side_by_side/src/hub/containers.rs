@@ -90,15 +90,29 @@ impl Runner {
         address: SocketAddr,
         flags: &[&str],
     ) -> Result<Self> {
-        let mut command = bundle::clean_command(binary);
-        command
-            .args(["runner", "--name", name, "--data-dir"])
-            .arg(dir.join(name))
-            .args(["--managers", &address.to_string()])
-            .arg("--join-token-file")
-            .arg(target.bundled_path("join.token"))
-            .args(["--set", &format!("labels.side={name}"), "--machine", name])
-            .args(flags);
+        let command = || {
+            let mut command = bundle::clean_command(binary);
+            command
+                .args(["runner", "--name", name, "--data-dir"])
+                .arg(dir.join(name))
+                .args(["--managers", &address.to_string()])
+                .arg("--join-token-file")
+                .arg(target.bundled_path("join.token"))
+                .args(["--set", &format!("labels.side={name}"), "--machine", name])
+                .args(flags);
+            command
+        };
+        let config = command().arg("--print-config").output().await?;
+        ensure!(
+            config.status.success(),
+            "{}",
+            String::from_utf8_lossy(&config.stderr)
+        );
+        let mut command = command();
+        // Its rules would be in the machine's own network namespace. Older builds have none, and reject the variable.
+        if String::from_utf8_lossy(&config.stdout).contains("firewall") {
+            command.env("QUORATE_AGENTS_FIREWALL", "false");
+        }
         let runner = Self(Process::spawn(command, dir.join(format!("{name}.log")))?);
         let mut client = client_of(target, member).await?;
         let attached = until("its session", async || {
