@@ -287,7 +287,7 @@ impl Cluster {
         }
     }
 
-    /// The agents of `files` or `files-sync`.
+    /// The agents of `files` or its variant.
     pub(crate) fn sqlite_agents(&self) -> &'static [&'static str] {
         sqlite_agents(self.files.unwrap_or_default())
     }

@@ -15,6 +15,7 @@ use super::ledger::Started;
 use super::node::NodeSetup;
 use super::process::Process;
 use crate::disk::Volume;
+use crate::net::NetworkKind;
 
 /// The file with the boot id of a runner that is a machine.
 const BOOT_ID: &str = "boot_id";
@@ -172,6 +173,10 @@ impl Runner {
     fn spawn(&self, data: &Path, log: &Path) -> Result<Process> {
         let mut command = self.command()?;
         bundle::without_settings(&mut command);
+        if self.setup.network.kind() == NetworkKind::Loopback {
+            // Its rules would be in the machine's own network namespace.
+            command.env("QUORATE_AGENTS_FIREWALL", "false");
+        }
         command
             .args([
                 "runner",

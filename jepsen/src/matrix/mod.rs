@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
     use crate::options::{Options, Verb};
-    use crate::workload::{AVAILABILITY, BANK, FILES, FILES_SYNC, JOBS};
+    use crate::workload::{AVAILABILITY, BANK, FILES, FILES_LINK, FILES_SYNC, JOBS};
 
     #[test]
     fn each_set_is_in_exactly_one_shard() {
@@ -211,7 +211,8 @@ mod tests {
     fn the_bank_runs_once_under_every_fault_set_and_once_in_the_quick_matrix() {
         let (bank, others): (Vec<_>, Vec<_>) = sets().into_iter().partition(|set| set.workloads == BANK);
         for other in others.iter().filter(|set| {
-            ![AVAILABILITY, FILES, FILES_SYNC].contains(&set.workloads) && !set.workloads.starts_with(JOBS)
+            ![AVAILABILITY, FILES, FILES_SYNC, FILES_LINK].contains(&set.workloads)
+                && !set.workloads.starts_with(JOBS)
         }) {
             let runs = bank.iter().filter(|set| set.faults == other.faults).count();
             assert_eq!(runs, 1, "{}", other.name);

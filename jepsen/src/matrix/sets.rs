@@ -2,7 +2,7 @@
 
 use crate::nemesis::{BLOB_ALL, MACHINE_DRAIN, RESPAWN, RESTORE};
 use crate::workload::{
-    AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, FILES, FILES_SYNC, JOBS, MOVES, ROLLOUTS,
+    AVAILABILITY, BACKLOG, BANK, BUNDLES, CHECKPOINTS, FILES, FILES_LINK, FILES_SYNC, JOBS, MOVES, ROLLOUTS,
 };
 
 /// The fault sets: a name, its faults, and whether it belongs to the quick matrix.
@@ -198,6 +198,15 @@ const FILE_SETS: [(&str, &[&str], bool); 7] = [
     ),
 ];
 
+/// The fault sets of `files-link`, which strike both ends of a link and the managers between them.
+const LINK_SETS: [(&str, &[&str]); 5] = [
+    ("machines die and reboot", &["host-death", "host-reboot"]),
+    ("power cut of everything", &["host-power-all"]),
+    ("moves and failing saves", &["return-moves", "quota-death"]),
+    ("runners", &["runner-partition", "runner-pause", RESPAWN]),
+    ("managers", &["kill-leader", "kill-all", "partition-leader"]),
+];
+
 /// The fault sets that only `jobs` has.
 const JOB_SETS: [(&str, &[&str], bool); 4] = [
     (
@@ -280,6 +289,12 @@ pub(super) fn sets() -> Vec<Set> {
             is_quick,
         }));
     }
+    sets.extend(LINK_SETS.map(|(name, faults)| Set {
+        name: format!("{FILES_LINK}, {name}"),
+        workloads: FILES_LINK,
+        faults,
+        is_quick: false,
+    }));
     sets.push(Set {
         name: "jobs and stored data, weeks".to_owned(),
         workloads: "jobs,register,checkpoints",

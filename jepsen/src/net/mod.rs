@@ -98,6 +98,9 @@ pub enum NetworkKind {
 /// A network, and what can be done to it.
 #[async_trait]
 pub trait Network: Send + Sync {
+    /// Which network it is.
+    fn kind(&self) -> NetworkKind;
+
     /// The nodes with their addresses.
     fn addresses(&self) -> Vec<(u64, Ipv4Addr)>;
 

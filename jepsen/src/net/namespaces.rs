@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
-use super::{Blocked, Bridge, Filter, LinkEnd, Links, Network, PacketCounts, Shape};
+use super::{Blocked, Bridge, Filter, LinkEnd, Links, Network, NetworkKind, PacketCounts, Shape};
 use crate::cluster::ledger::Ledger;
 
 /// The network.
@@ -43,6 +43,10 @@ impl Namespaces {
 
 #[async_trait]
 impl Network for Namespaces {
+    fn kind(&self) -> NetworkKind {
+        NetworkKind::Namespaces
+    }
+
     fn addresses(&self) -> Vec<(u64, Ipv4Addr)> {
         let hosts = self.net.hosts.iter();
         hosts.map(|host| (host.node, host.address)).collect()

@@ -81,17 +81,18 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         "these faults need `--workload availability`"
     );
     let runs = |name: &str| workloads.iter().any(|one| one.name() == name);
-    ensure!(
-        !(runs(workload::FILES) && runs(workload::FILES_SYNC)),
-        "`files` and `files-sync` have the same agents, so choose one of them"
-    );
-    let files_workload = [workload::FILES, workload::FILES_SYNC]
+    let mut variants = [workload::FILES, workload::FILES_SYNC, workload::FILES_LINK]
         .into_iter()
-        .find(|name| runs(name));
+        .filter(|name| runs(name));
+    let files_workload = variants.next();
+    ensure!(
+        variants.next().is_none(),
+        "`files`, `files-sync` and `files-link` have the same agents, so choose one of them"
+    );
     let files = files_workload.is_some();
     ensure!(
         files || !plan.tools.files,
-        "these faults need `--workload files` or `--workload files-sync`"
+        "these faults need `--workload files`, `files-sync` or `files-link`"
     );
     ensure!(
         !(files && plan.tools.calendar),
@@ -144,6 +145,7 @@ pub async fn run(options: &RunOptions, machine: &Machine) -> Result<Outcome> {
         workload::BACKLOG,
         workload::FILES,
         workload::FILES_SYNC,
+        workload::FILES_LINK,
         workload::JOBS,
     ]
     .into_iter()

@@ -43,7 +43,7 @@ pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
 pub(crate) use self::files::agents_of as sqlite_agents;
-pub use self::files::{NAME as FILES, SYNC_NAME as FILES_SYNC};
+pub use self::files::{LINK_NAME as FILES_LINK, NAME as FILES, SYNC_NAME as FILES_SYNC};
 pub use self::jobs::NAME as JOBS;
 pub use self::messages::BACKLOG;
 pub use self::moves::NAME as MOVES;
@@ -141,8 +141,9 @@ pub fn known() -> Vec<Arc<dyn Workload>> {
     known.push(Arc::new(checkpoints::Checkpoints::default()));
     known.push(Arc::new(moves::Moves::default()));
     known.push(Arc::new(bundles::Bundles::default()));
-    known.push(Arc::new(files::Files::default()));
-    known.push(Arc::new(files::Files::with_sync()));
+    for name in [FILES, FILES_SYNC, FILES_LINK] {
+        known.push(Arc::new(files::Files::named(name)));
+    }
     known.push(Arc::new(bank::Bank::default()));
     known.push(Arc::new(messages::Messages::backlog()));
     known.push(Arc::new(availability::Availability::default()));

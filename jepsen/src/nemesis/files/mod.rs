@@ -1,4 +1,4 @@
-//! Faults for `files` and `files-sync`: the machine of an agent fails, the cluster has no room for its saves, or it returns to an
+//! Faults for `files` and its variants: the machine of an agent fails, the cluster has no room for its saves, or it returns to an
 //! earlier container.
 
 mod host;

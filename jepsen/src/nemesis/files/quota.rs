@@ -9,7 +9,7 @@ use super::host::{self, Until};
 use super::{LONGEST, POLL, await_save};
 use crate::nemesis::outage::effect;
 use crate::nemesis::{Effect, NemesisContext};
-use crate::workload::FILES_SYNC;
+use crate::workload::FILES;
 
 /// The managers' setting in a run with these faults.
 pub const SMALL_QUOTA: &str = "blobs.quota=64MiB";
@@ -28,7 +28,7 @@ pub(super) async fn exhaust(ctx: &NemesisContext, agent: &str, host_dies: bool) 
         ctx.stay().await;
         let mut effect = if host_dies {
             // With `sync`, no write may succeed while the quota is used up.
-            let has_sync = ctx.cluster.files == Some(FILES_SYNC);
+            let has_sync = ctx.cluster.files != Some(FILES);
             host::die(ctx, agent, if has_sync { Until::Running } else { Until::Served }).await?
         } else {
             effect(true, json!({}))

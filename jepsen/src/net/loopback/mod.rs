@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use self::direction::Direction;
 use self::owner::NodeProcesses;
 use self::proxy::Proxy;
-use super::{Blocked, LinkEnd, Network, PacketCounts, Shape};
+use super::{Blocked, LinkEnd, Network, NetworkKind, PacketCounts, Shape};
 
 /// Managers listen on ports so much above those that others are told.
 const BEHIND: u16 = 100;
@@ -155,6 +155,10 @@ async fn bind(
 
 #[async_trait]
 impl Network for Loopback {
+    fn kind(&self) -> NetworkKind {
+        NetworkKind::Loopback
+    }
+
     fn addresses(&self) -> Vec<(u64, Ipv4Addr)> {
         self.addresses.clone()
     }

@@ -2,7 +2,8 @@
 //!
 //! Faults that strike only managers restore nothing. So each agent is moved at the end, which reads back the saves of the whole run.
 //!
-//! `files-sync` gives the agents `sync`, and adds one that stores durable messages.
+//! `files-sync` gives the agents `sync`, and adds one that stores durable messages. `files-link` gives them `sync` too, and
+//! its clients reach them only through the links of a stateless agent.
 
 mod messages;
 mod visitor;
@@ -26,16 +27,20 @@ use crate::history::History;
 
 pub const NAME: &str = "files";
 pub const SYNC_NAME: &str = "files-sync";
+pub const LINK_NAME: &str = "files-link";
 
 /// The agents that take requests are named after their journal mode.
 const WAL: &str = "sqlite-wal";
 const ROLLBACK: &str = "sqlite-delete";
 const CONSUMER: &str = "sqlite-messages";
 
+/// The agent with the links.
+const FRONT: &str = "front";
+
 /// The SQLite agents of a workload. Other workloads have none.
 pub(crate) fn agents_of(workload: &str) -> &'static [&'static str] {
     match workload {
-        NAME => &[WAL, ROLLBACK],
+        NAME | LINK_NAME => &[WAL, ROLLBACK],
         SYNC_NAME => &[WAL, ROLLBACK, CONSUMER],
         _ => &[],
     }
@@ -44,17 +49,16 @@ pub(crate) fn agents_of(workload: &str) -> &'static [&'static str] {
 /// How long a client waits for a response.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-#[derive(Default)]
 pub struct Files {
-    sync: bool,
+    name: &'static str,
     access: OnceLock<Access>,
 }
 
 impl Files {
-    pub fn with_sync() -> Self {
+    pub fn named(name: &'static str) -> Self {
         Self {
-            sync: true,
-            ..Self::default()
+            name,
+            access: OnceLock::new(),
         }
     }
 }
@@ -107,6 +111,15 @@ fn spec(agent: &str, program: &Path, sync: bool) -> Result<AgentSpec, serde_json
     serde_json::from_value(spec)
 }
 
+/// It has two replicas, so that one of them outlives the machine of an agent with files.
+fn front_spec() -> Result<AgentSpec, serde_json::Error> {
+    serde_json::from_value(json!({
+        "name": FRONT, "command": "sh", "args": ["-c", format!(r#"{PYTHON} -c "$0""#), include_str!("front.py")],
+        "replicas": 2, "expose": {"protocol": "http"}, "constraints": CONSTRAINT,
+        "links": [{"agent": WAL}, {"agent": ROLLBACK}],
+    }))
+}
+
 /// Deploys an agent that writes beside its code, with `quorate deploy` and no setting for its files.
 async fn deploy_project(ctx: &WorkloadContext, agent: &str, sync: bool) -> Result<()> {
     let (home, endpoint) = (
@@ -147,7 +160,7 @@ async fn deploy_project(ctx: &WorkloadContext, agent: &str, sync: bool) -> Resul
 }
 
 async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access> {
-    let sync = workload == SYNC_NAME;
+    let sync = workload != NAME;
     quorate_security::install_crypto();
     let program = ctx.agent_files.lives.join("guestbook.py");
     fs::write(&program, PROGRAM)?;
@@ -156,10 +169,19 @@ async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access>
     // The seed decides which journal mode is tested in which place.
     let [in_project, in_directory] = [0, 1].map(|at| [WAL, ROLLBACK][((ctx.seed ^ at) & 1) as usize]);
     deploy_project(ctx, in_project, sync).await?;
-    for agent in [in_directory].into_iter().chain(sync.then_some(CONSUMER)) {
+    for agent in [in_directory]
+        .into_iter()
+        .chain((workload == SYNC_NAME).then_some(CONSUMER))
+    {
         api.deploy_agent(&spec(agent, &program, sync)?).await?;
     }
-    let request = serde_json::from_value(json!({"name": "visitors", "agents": agents_of(workload)}))?;
+    let called = if workload == LINK_NAME {
+        api.deploy_agent(&front_spec()?).await?;
+        &[FRONT]
+    } else {
+        agents_of(workload)
+    };
+    let request = serde_json::from_value(json!({"name": "visitors", "agents": called}))?;
     Ok(Access {
         workload,
         token: api.create_caller_token(&request).await?.token.to_string(),
@@ -171,7 +193,7 @@ async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access>
 #[async_trait]
 impl Workload for Files {
     fn name(&self) -> &'static str {
-        if self.sync { SYNC_NAME } else { NAME }
+        self.name
     }
 
     async fn run(&self, ctx: WorkloadContext) {
@@ -197,8 +219,10 @@ impl Workload for Files {
     fn check(&self, history: &History) -> Vec<Verdict> {
         let (name, mut needed) = (self.name(), vec!["add", "audit", "status"]);
         let mut verdicts = Vec::from(checker::files::check(history, name));
-        if self.sync {
-            verdicts.extend(checker::sync::check(history, name, CONSUMER));
+        let [rows, messages] = checker::sync::check(history, name, CONSUMER);
+        verdicts.extend((name != NAME).then_some(rows));
+        if name == SYNC_NAME {
+            verdicts.push(messages);
             needed.extend(["send", "drain"]);
         }
         verdicts.push(checker::enough::check(history, name, &needed));

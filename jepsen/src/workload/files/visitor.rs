@@ -13,7 +13,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Access, CONSUMER, agents_of};
+use super::{Access, CONSUMER, FRONT, LINK_NAME, agents_of};
 use crate::checker::files::{Add, Audit, Status};
 use crate::history::{Notes, OpKind};
 use crate::stateful::noise;
@@ -124,7 +124,10 @@ impl<'a> Visitor<'a> {
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let gateway = &self.ctx.gateways[self.gateway % self.ctx.gateways.len()];
-        let url = format!("{gateway}/{}/{path}", self.agent);
+        let url = match self.access.workload {
+            LINK_NAME => format!("{gateway}/{FRONT}/{}/{path}", self.agent),
+            _ => format!("{gateway}/{}/{path}", self.agent),
+        };
         self.access
             .http
             .request(method, url)
