@@ -1,7 +1,7 @@
 //! The gateway, with the official MCP and A2A clients and with Chromium.
 
 crate::python_modules::modules! {
-    "gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble, nanoidp":
+    "gateway", "make test-system: needs a browser, the MCP and A2A SDKs, Pebble, nanoidp, JupyterLab":
     test_a2a,
     test_access,
     test_acme,
@@ -13,7 +13,10 @@ crate::python_modules::modules! {
     test_jwts,
     test_limits,
     test_mcp,
+    test_origins,
     test_reconfigure,
+    test_sessions,
+    test_sign_in,
     test_timeouts,
     test_webhooks,
 }

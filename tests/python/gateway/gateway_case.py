@@ -60,6 +60,17 @@ def gateway_urls(cluster: Cluster) -> list[str]:
     return until("every manager has a gateway", listed)
 
 
+def configure_gateway(cluster: Cluster, manager: int, **keys: Any) -> None:
+    """Restarts a manager with these keys in `[gateway]`, and defaults (such as no domain) for all others but the port."""
+    file = cluster.directory / f"manager-{manager}/manager.toml"
+    keys = {"listen": keys.get("listen") or urlsplit(gateway_urls(cluster)[manager - 1]).netloc, "plain": True, **keys}
+    section = "[gateway]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
+    cluster.kill(f"manager-{manager}")
+    file.write_text(re.sub(r"(?ms)^\[gateway\]\n.*?(?=^\[)", section, file.read_text()))
+    cluster.start(f"manager-{manager}")
+    gateway_urls(cluster)
+
+
 class GatewayTest(ClusterTest):
     """The tests of one class share a cluster, and a token that may call every agent."""
 
@@ -83,14 +94,7 @@ class GatewayTest(ClusterTest):
 
     @classmethod
     def configure(cls, manager: int, **keys: Any) -> None:
-        """Restarts a manager with these keys in `[gateway]`, and defaults for all others but the port."""
-        file = cls.cluster.directory / f"manager-{manager}/manager.toml"
-        keys = {"listen": urlsplit(cls.urls[manager - 1]).netloc, "plain": True, **keys}
-        section = "[gateway]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
-        cls.cluster.kill(f"manager-{manager}")
-        file.write_text(re.sub(r"(?ms)^\[gateway\]\n.*?(?=^\[)", section, file.read_text()))
-        cls.cluster.start(f"manager-{manager}")
-        gateway_urls(cls.cluster)
+        configure_gateway(cls.cluster, manager, **{"listen": urlsplit(cls.urls[manager - 1]).netloc, **keys})
 
     @classmethod
     def python(cls, environment: str) -> str:

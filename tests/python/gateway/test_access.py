@@ -121,7 +121,7 @@ class Access(GatewayTest):
             self.assertIn(connection.getresponse().status, (401, 503))
 
     def test_a_browser_can_use_the_token_as_a_password_but_not_from_another_site(self):
-        prompt = self.call("/bank/", token=None, headers={"Accept": "text/html"})
+        prompt = self.call("/", token=None, headers={"Accept": "text/html", "Host": "bank.localhost"})
         self.assertRegex(prompt.headers["WWW-Authenticate"], "^Basic ")
         basic = {"Authorization": f"Basic {b64encode(f'me:{self.token}'.encode()).decode()}"}
         self.assertNotIn("authorization", self.call("/bank/", headers=basic | {"Origin": self.urls[0]}).json["headers"])

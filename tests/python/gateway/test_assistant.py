@@ -11,7 +11,7 @@ from queue import Empty, Queue
 from harness import PATIENCE, until
 from harness.browser import DashboardTest, expect
 
-from .gateway_case import deploy_example, gateway_urls
+from .gateway_case import configure_gateway, deploy_example, gateway_urls
 
 FINISH, BREAK = object(), object()
 
@@ -58,6 +58,8 @@ class Assistant(DashboardTest):
         threading.Thread(target=cls.model.serve_forever, daemon=True).start()
         cls.addClassCleanup(cls.model.server_close)
         cls.addClassCleanup(cls.model.shutdown)
+        # Without a domain, the page stays below its prefix.
+        configure_gateway(cls.cluster, 1)
         cls.url = f"{gateway_urls(cls.cluster)[0]}/chat/"
         cls.deploy("first")
 
@@ -104,6 +106,16 @@ class Assistant(DashboardTest):
         self.send("Forget me")
         expect(self.page.get_by_role("status")).to_contain_text("deleted")
         self.shows()
+
+    def test_the_page_works_on_its_own_host(self):
+        with_domain = gateway_urls(self.cluster)[1]
+        own = with_domain.replace("127.0.0.1", "chat.localhost")
+        self.problems.allow_host(with_domain)
+        self.problems.allow_host(own)
+        self.page.goto(f"{with_domain}/chat/")
+        expect(self.page).to_have_url(f"{own}/")
+        self.begin().say(", two", FINISH)
+        self.shows("Count", "One, two")
 
     def test_stop_ends_the_call_of_the_model_and_keeps_nothing(self):
         completion = self.begin()

@@ -2,7 +2,7 @@
 
 from harness.browser import DashboardTest, expect
 
-from .gateway_case import deploy_example, gateway_urls
+from .gateway_case import configure_gateway, deploy_example, gateway_urls
 
 
 class Browser(DashboardTest):
@@ -13,10 +13,13 @@ class Browser(DashboardTest):
     def setUpClass(cls):
         super().setUpClass()
         cls.urls = gateway_urls(cls.cluster)
+        # Without a domain, these serve pages below a path.
+        for manager in (2, 3):
+            configure_gateway(cls.cluster, manager)
         deploy_example(cls.cluster, "website")
 
     def test_a_login_works_below_a_path_and_on_a_host_of_its_own(self):
-        bases = [f"{url}/website" for url in self.urls] + [self.urls[0].replace("127.0.0.1", "website.localhost")]
+        bases = [f"{url}/website" for url in self.urls[1:]] + [self.urls[0].replace("127.0.0.1", "website.localhost")]
         for base in bases:
             self.problems.allow_host(base)
             page = self.new_page()

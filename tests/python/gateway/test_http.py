@@ -87,14 +87,16 @@ class Http(GatewayTest):
 
     def test_a_link_without_the_prefix_returns_to_the_agent_of_its_page(self):
         def follow(path, page, accept="*/*", **options):
-            reply = self.call(path, headers={"Referer": page, "Accept": accept}, **options)
+            link = {"Upgrade-Insecure-Requests": "1"} if accept == "text/html" else {}
+            reply = self.call(path, headers={"Referer": page, "Accept": accept} | link, **options)
             return reply.status, reply.headers["Location"]
 
         self.deploy_echo("open", expose={"auth": "none"})
         private, public = f"{self.urls[0]}/web/a/b", f"{self.urls[0]}/open/"
         self.assertEqual(follow("/static/site.css?v=1", private), (307, "/web/static/site.css?v=1"))
         self.assertEqual(follow("/", private, "text/html"), (307, "/web/"))
-        self.assertEqual(follow("/open/", private), (200, None))
+        self.assertEqual(follow("/open/", private, "text/html"), (200, None))
+        self.assertEqual(follow("/open/", private), (307, "/web/open/"))
         self.assertEqual(follow("/static/site.css", "http://other.example/web/"), (404, None))
         # Without a token, neither the page nor the path shows which agents exist.
         self.assertEqual(follow("/static/site.css", private, token=None), (401, None))

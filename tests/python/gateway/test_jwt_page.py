@@ -3,7 +3,7 @@
 from harness.browser import DashboardTest, expect
 from harness.issuers import Nanoidp
 
-from .gateway_case import deploy_example, gateway_urls
+from .gateway_case import configure_gateway, deploy_example, gateway_urls
 
 STATUS_OF = """async ([key, method, isSignedIn]) => {
     const headers = isSignedIn ? { Authorization: `Bearer ${sessionStorage.chatToken}` } : {};
@@ -18,6 +18,8 @@ class SignedInAssistant(DashboardTest):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
+        # Without a domain, the page stays below its prefix.
+        configure_gateway(cls.cluster, 1)
         cls.url = f"{gateway_urls(cls.cluster)[0]}/chat/"
         client = {"client_id": "chat", "token_endpoint_auth_method": "none", "redirect_uris": [cls.url]}
         cls.issuer = Nanoidp(cls.cluster.spare_port(), clients=[client])
