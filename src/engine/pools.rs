@@ -19,7 +19,9 @@ use super::{
     connection::{calls::Connection, error::CallError, timeouts::Step},
     observed::ENABLED,
 };
-use crate::model::{EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, ProjectSite, Volume};
+use crate::model::{
+    EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, ProjectSite, SHARED_NETWORK, Volume,
+};
 
 const DENIED: &str = "the engine denies the request: allow it in its authorization plugin or proxy; the leader's log has the response";
 const PORT_TAKEN: &str = "a published port is in use on the engine's machine: stop the program that has it, or publish another port";
@@ -237,7 +239,12 @@ impl PoolEngine {
         let mut body = body(pool, &self.provide(digest, login).await?);
         self.keep_image(&pool.spec.image, digest).await;
         self.configure(&mut body, pool, site).await?;
-        if pool.spec.network.is_none() {
+        if pool
+            .spec
+            .network
+            .as_ref()
+            .is_none_or(|name| name.as_str() == SHARED_NETWORK)
+        {
             body.host_config.get_or_insert_default().network_mode = self.provide_shared_network(turn).await?;
         }
         let options = CreateContainerOptionsBuilder::new().name(name).build();

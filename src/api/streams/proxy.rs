@@ -157,7 +157,7 @@ pub(super) async fn to_container(State(app): State<App>, request: Request) -> Re
 ///
 /// Connects to a port in the replica's container. Send `Upgrade: tcp`; after the response, the connection carries the raw TCP
 /// stream. In a container that it shares with other namespaces, a scoped token reaches only the ports in the agent's spec.
-/// A caller token reaches those ports of an agent that exposes `tcp`, or that it names in full and that is not exposed.
+/// A caller token reaches those ports of an agent that it names in full, unless the gateway serves that agent over HTTP.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/port-forward", tag = "agents",
     operation_id = "agents.port_forward", security(("token" = ["operator"])),
     params(
@@ -215,18 +215,19 @@ pub(super) async fn port_forward(State(app): State<App>, request: Request) -> Re
 
 /// Checks that a caller token may connect to an agent. The refusal does not reveal whether that exists.
 ///
-/// A pattern such as `*` was meant for the gateway, so it covers only the agents that expose `tcp`. No token reaches an agent that is
+/// A pattern such as `*` was meant for the gateway. No token reaches the socket on which an agent takes calls, or an agent that is
 /// exposed over HTTP, because it could then pose as any other caller.
 fn check_caller_token(state: &state::State, caller: &Caller, name: &Name) -> Result<(), ProxyError> {
     let agent = state.find_agent_in(&caller.scope, name).map(|agent| &agent.spec);
     let patterns = state.token(caller.token).and_then(|token| token.scope.as_ref());
     let is_allowed = agent.zip(patterns).is_some_and(|(spec, scope)| {
-        scope.agents.iter().any(|pattern| match &spec.expose {
-            Some(_) => spec.exposes_tcp() && pattern.matches(&spec.name),
-            None => pattern.as_str() == spec.name.as_str(),
-        })
+        scope
+            .agents
+            .iter()
+            .any(|pattern| pattern.as_str() == spec.name.as_str())
+            && (spec.exposes_tcp() || spec.expose.is_none() && !spec.ports.is_empty())
     });
-    let why = "a caller token may connect only to an agent that it names in full and that is not exposed, or to one that exposes `tcp`";
+    let why = "a caller token may connect only to an agent that it names in full, and that either exposes `tcp`, or has `ports` and is not exposed";
     is_allowed
         .then_some(())
         .ok_or_else(|| HubErrorKind::Forbidden.because(why).into())

@@ -1,6 +1,9 @@
 //! A spec as people give it: a file in TOML, YAML or JSON, options, or both. Options count more than the file.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -214,6 +217,18 @@ impl SpecArgs {
     pub(crate) fn flags(&self) -> Result<Vec<Value>, CliError> {
         let given = self.options().into_iter().filter(|(_, value)| !value.is_null());
         let mut patches: Vec<_> = given.map(|(field, value)| nested(field, value)).collect();
+        let mut targets = BTreeSet::new();
+        if let Some(link) = self
+            .link
+            .iter()
+            .find(|link| !targets.insert(link["agent"].as_str()))
+        {
+            let what = format!("`--link` names the agent {} twice", link["agent"]);
+            return Err(CliError::usage(
+                what,
+                "list both under `links` in the spec file, each with a `name`",
+            ));
+        }
         patches.extend(self.entries());
         for (field, text) in &self.set {
             let invalid = |why: String| not_a_spec(&format!("`--set {field}`"), &why);

@@ -166,7 +166,7 @@ pub(super) async fn run(context: &Context, fields: PolicyFields) -> Result<(), C
             ),
         };
     }
-    let allows_nothing = fields.allow.is_empty() && fields.uploads.is_none();
+    let allows_nothing = fields.allow.is_empty() && fields.uploads.is_none() && fields.grant.is_empty();
     if known.policy.is_none() && allows_nothing {
         return Err(CliError::local(
             "the cluster has no image policy to change",

@@ -36,7 +36,9 @@ pub(super) fn is_needed(found: &Inspection) -> bool {
         .as_ref()
         .and_then(|settings| settings.networks.as_ref());
     let is_shielded = networks.is_some_and(|networks| networks.keys().eq([SHARED_NETWORK]));
-    !(has_label(POOL_LABEL) && (is_shielded || has_label(SERVICE_LABEL)))
+    // Adopting a container must not change the firewall of its machine.
+    let is_on_host = networks.is_some_and(|networks| networks.contains_key("host"));
+    !(is_on_host || has_label(POOL_LABEL) && (is_shielded || has_label(SERVICE_LABEL)))
 }
 
 fn body(container: &str, image: Option<String>) -> ContainerCreateBody {

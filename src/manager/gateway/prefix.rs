@@ -21,7 +21,7 @@ use super::{
     site::Site,
 };
 use crate::{
-    http::proxy::AmbiguousRedirect,
+    http::{Code, Problem, proxy::AmbiguousRedirect},
     model::{Expose, ExposeProtocol, Name},
     state::State,
 };
@@ -87,10 +87,26 @@ pub(super) fn to_own_host(settings: &Settings, site: &Site, request: &Request) -
     if name.contains(if settings.uses_acme { '_' } else { '.' }) && site.scheme == "https" {
         return None;
     }
+    let host = format!("{name}.{domain}");
+    if host == site.host() {
+        return None;
+    }
     let port = site.authority.get(site.host().len()..)?;
     let rest = request.uri().path_and_query()?.as_str().get(1 + name.len()..)?;
     let slash = if rest.starts_with('/') { "" } else { "/" };
-    redirect(format!("{}://{name}.{domain}{port}{slash}{rest}", site.scheme))
+    redirect(format!("{}://{host}{port}{slash}{rest}", site.scheme))
+}
+
+/// Refuses a service worker at `/NAME`, whose scope would be the whole origin.
+pub(super) fn check_service_worker(site: &Site, request: &Request) -> Result<(), Problem> {
+    let is_at_root = site.has_prefix && request.uri().path().matches('/').count() < 2;
+    if is_at_root && request.headers().contains_key("service-worker") {
+        return Err(Problem::new(
+            Code::Forbidden,
+            "a service worker must be below its agent's prefix",
+        ));
+    }
+    Ok(())
 }
 
 /// The agent's name and the rest of the URL of the page that made a request, if that is a page of this host.

@@ -24,7 +24,7 @@ pub struct Link {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 65535)]
     pub port: Option<u16>,
-    /// The port on the replica's loopback interface. Defaults to a free one.
+    /// The port on the replica's loopback interface. Defaults to a free one. One below 1024 needs an `image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 65535)]
     pub local_port: Option<u16>,
@@ -92,6 +92,11 @@ impl AgentSpec {
             link.port.map_or(Ok(()), |port| check_port("links.port", port))?;
             if let Some(port) = link.local_port {
                 check_port("links.local_port", port)?;
+                // The runner is root, and could take the port from a service of the machine.
+                rule(
+                    port >= 1024 || self.image.is_some(),
+                    "the `local_port` of a link must be at least 1024, unless the agent has an `image`",
+                )?;
                 rule(
                     local_ports.insert(port),
                     "the `local_port` of a link must differ from those of other links, and from the agent's `ports`",
@@ -158,8 +163,12 @@ mod tests {
                 "letters, digits",
             ),
             (
-                json!({"ports": [80], "links": [{"agent": "db", "local_port": 80}]}),
+                json!({"ports": [8080], "links": [{"agent": "db", "local_port": 8080}]}),
                 "must differ",
+            ),
+            (
+                json!({"links": [{"agent": "db", "local_port": 22}]}),
+                "at least 1024",
             ),
         ] {
             let error = spec(fields).check().unwrap_err().to_string();

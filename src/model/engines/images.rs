@@ -61,7 +61,7 @@ pub struct ImagePolicy {
     #[serde(default = "default_idle")]
     #[schema(default = default_idle, maximum = 31536000)]
     pub idle_seconds: u32,
-    /// The network that the containers are connected to. Defaults to `quorate`, on which they cannot reach each other.
+    /// The network that the containers are connected to. Defaults to `quorate.isolated`, on which they cannot reach each other.
     #[serde(default)]
     pub network: Option<NetworkName>,
     /// The secret that holds `USER:PASSWORD`. It is sent to the registry of every allowed image that has no entry in

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::{encoding::schema::text_schema, primitives::text::sanitize};
 
 /// The network of the containers that Quorate creates, unless their pool names another. They cannot reach each other on it.
-pub const SHARED_NETWORK: &str = "quorate";
+pub const SHARED_NETWORK: &str = "quorate.isolated";
 
 /// The start of the names of the bridges that Quorate creates. Firewalls that know Docker already allow `br-*`.
 pub const BRIDGE_PREFIX: &str = "br-qr-";

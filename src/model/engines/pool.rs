@@ -58,7 +58,7 @@ pub struct PoolSpec {
     #[serde(default = "default_idle")]
     #[schema(default = default_idle, maximum = 31536000)]
     pub idle_seconds: u32,
-    /// The network that the containers are connected to. Defaults to `quorate`, on which they cannot reach each other.
+    /// The network that the containers are connected to. Defaults to `quorate.isolated`, on which they cannot reach each other.
     #[serde(default)]
     pub network: Option<NetworkName>,
     /// The environment variables of the containers.

@@ -74,14 +74,31 @@ impl AgentSpec {
             .collect()
     }
 
+    /// Whether [`Self::narrow_access_to`] would close a port. A revert would then cut off the clients of the healthy replicas.
+    pub fn loses_ports_to(&self, current: &Self) -> bool {
+        let mut narrowed = self.clone();
+        narrowed.narrow_access_to(current);
+        narrowed.publish != self.publish || narrowed.exposes_tcp() != self.exposes_tcp()
+    }
+
     /// Replaces each setting that admits more callers than `current` does. Apply uses this, so a change needs a new cluster version.
     pub fn narrow_access_to(&mut self, current: &Self) {
         if let Some(container) = &mut self.container {
             let earlier = current.published_ports();
             container.publish.retain(|port| port.is_covered_by(earlier));
         }
-        if let Some((publish, open)) = self.publish.as_mut().zip(current.publish.as_ref()) {
+        if let Some(open) = &current.publish {
+            // A spec without `publish` has all its ports open.
+            let all = || {
+                self.ports
+                    .iter()
+                    .copied()
+                    .filter(|_| self.image.is_none())
+                    .collect()
+            };
+            let mut publish: Vec<u16> = self.publish.clone().unwrap_or_else(all);
             publish.retain(|port| open.contains(port));
+            self.publish = Some(publish);
         }
         if self.exposes_tcp() && !current.exposes_tcp() {
             self.expose = None;

@@ -7,6 +7,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::either::Either;
 
 use super::{lifecycle::Lifecycle, readiness::GatewayProbe};
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
         output::last_written,
         status::ending,
     },
-    streams::proxy::{Endpoint, Source},
+    streams::proxy::{Endpoint, Source, to_port},
 };
 
 /// Between two checks of an agent that has just started.
@@ -183,8 +184,17 @@ impl Checker<'_> {
             spec,
         } = self.gateway;
         let port = Some(self.check.port).filter(|port| *port != 0);
-        let connected = proxy.dial(endpoint, port.or(spec.ports.first().copied()), Source::Loopback);
-        let mut stream = connected.await.map_err(io::Error::other)?;
+        let connected = match port {
+            // Such a check may be meant for another agent in the container.
+            Some(port) if !spec.needs_own_listener() && !spec.ports.contains(&port) => {
+                to_port(port).await.map(Either::Left)
+            }
+            _ => {
+                let port = port.or(spec.ports.first().copied());
+                proxy.dial(endpoint, port, Source::Loopback).await
+            }
+        };
+        let mut stream = connected.map_err(io::Error::other)?;
         if self.check.kind == CheckKind::Tcp {
             return Ok(());
         }

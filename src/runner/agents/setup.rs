@@ -224,7 +224,7 @@ impl Setup {
         let user = place.confinement.unprivileged.then_some(user);
         // Outside an image's container, other users are other people's programs even if the agent could become them.
         let link_user = user.or(spec.image.is_none().then(|| Account::of_runner().user));
-        let links = Links::open(&facilities.links, spec, link_user, &record.link_ports)?;
+        let links = Links::open(facilities, spec, link_user, &record.link_ports)?;
         record.link_ports = links.ports();
         if !spec.closes_ports() || !spec.published().is_empty() {
             env.insert(0, (LISTEN_HOST.into(), "0.0.0.0".into()));

@@ -18,7 +18,11 @@ use tokio::{
 /// A connection that is reset if it is dropped before `shutdown`, so that its peer cannot take a part of the data for the whole.
 /// Keepalives end it about two minutes after its peer has vanished.
 #[derive(Debug)]
-pub struct RelayedTcp(TcpStream);
+pub struct RelayedTcp {
+    stream: TcpStream,
+    /// The kernel reports a reset only once. If a write gets it, later reads see a regular end.
+    has_failed: bool,
+}
 
 impl RelayedTcp {
     /// # Errors
@@ -32,7 +36,10 @@ impl RelayedTcp {
             setsockopt(&stream, sockopt::TcpKeepInterval, &10)?;
             setsockopt(&stream, sockopt::TcpKeepCount, &6)?;
         }
-        let relayed = Self(stream);
+        let relayed = Self {
+            stream,
+            has_failed: false,
+        };
         relayed.reset_on_close(true)?;
         Ok(relayed)
     }
@@ -42,7 +49,7 @@ impl RelayedTcp {
             l_onoff: resets.into(),
             l_linger: 0,
         };
-        Ok(setsockopt(&self.0, sockopt::Linger, &linger)?)
+        Ok(setsockopt(&self.stream, sockopt::Linger, &linger)?)
     }
 }
 
@@ -52,7 +59,12 @@ impl AsyncRead for RelayedTcp {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        let room = buffer.remaining();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        if self.has_failed && buffer.remaining() == room {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -62,15 +74,20 @@ impl AsyncWrite for RelayedTcp {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        // `EPIPE` means that the peer had ended its output in order.
+        self.has_failed |= written
+            .as_ref()
+            .is_err_and(|error| error.kind() != io::ErrorKind::BrokenPipe);
+        Poll::Ready(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.0).poll_shutdown(context))?;
+        ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
         // A reset would discard what the kernel has not sent yet.
         Poll::Ready(self.reset_on_close(false))
     }
@@ -98,5 +115,15 @@ mod tests {
             drop(relayed);
             assert_eq!(peer.read_to_end(&mut Vec::new()).await.is_ok(), shuts_down);
         }
+    }
+
+    #[tokio::test]
+    async fn a_reset_that_a_write_has_noticed_also_fails_the_reads() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut relayed = RelayedTcp::new(stream).unwrap();
+        drop(RelayedTcp::new(listener.accept().await.unwrap().0).unwrap());
+        while relayed.write_all(b"upload").await.is_ok() {}
+        assert!(relayed.read_to_end(&mut Vec::new()).await.is_err());
     }
 }

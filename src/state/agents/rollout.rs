@@ -243,7 +243,8 @@ impl State {
                 // A restart has nothing to go back to.
                 let before = agent
                     .spec_of(rollout.from)
-                    .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec));
+                    .filter(|spec| reverts && !spec.runs_as(&agent.spec) && !self.strands_keys(agent, spec))
+                    .filter(|spec| !self.is_v5() || !spec.loses_ports_to(&agent.spec));
                 let state = before.map_or(RolloutState::Paused, |spec| {
                     let mut restored = self.without_taken_hosts(self.restored_spec(spec, &agent.spec));
                     if self.is_v5() {

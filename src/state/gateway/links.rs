@@ -43,10 +43,11 @@ impl State {
         let is_foreign = self
             .namespace_of(&from.spec.name)
             .is_some_and(|own| !own.name.owns(name));
-        if is_foreign && target.spec.serves_gateway_at(link.port) {
+        // The client could forge the header in which calls name their caller.
+        if is_foreign && (target.spec.ports.is_empty() || target.spec.serves_gateway_at(link.port)) {
             return Err(HubErrorKind::Forbidden.because(format!(
-                "agent `{name}` of another namespace serves the gateway's callers on that port: call it through the local API, \
-                 with `allow.call`"
+                "agent `{name}` of another namespace takes HTTP calls there: call it through the local API with `allow.call`, or \
+                 link to another of its `ports`"
             )));
         }
         Ok(target)

@@ -9,7 +9,9 @@ use crate::{
     State,
     command::{AgentCommand, Command, PoolCommand, Preemption},
     fixture::{StateFixture, replica},
-    model::{AgentId, AgentKind, AgentState, ContainerId, Desired, Scope},
+    model::{
+        AgentId, AgentKind, AgentSpec, AgentState, ContainerId, Desired, FirewallState, HostInfo, Scope,
+    },
     plan::{Planner, Wait, Waits, demands, replacement, selector_moves},
 };
 
@@ -98,6 +100,32 @@ fn a_waiting_agent_is_planned_again_when_its_namespace_changes() {
     bench.delete_namespace("shop").unwrap();
     place_all(&mut bench, planner);
     assert_eq!(homes(&bench, [1]), [Some(1)]);
+}
+
+#[test]
+fn a_container_that_cannot_close_ports_holds_one_namespace() {
+    for (firewall, shared) in [
+        (FirewallState::Unavailable, None),
+        (FirewallState::Active, Some(1)),
+    ] {
+        let (mut bench, planner) = (
+            with_namespaces(StateFixture::with_containers(1)),
+            &mut Planner::default(),
+        );
+        let host = HostInfo {
+            firewall: Some(firewall),
+            ..HostInfo::default()
+        };
+        bench.assess(1, 1, host).unwrap();
+        for (id, name) in [(1, "shop-web"), (2, "shop-db"), (3, "bank-web")] {
+            let closed =
+                |spec: &mut AgentSpec| (spec.name, spec.publish) = (name.parse().unwrap(), Some(Vec::new()));
+            bench.deploy(id, closed).unwrap();
+            place_all(&mut bench, planner);
+        }
+        assert_eq!(homes(&bench, [1, 2, 3]), [Some(1), Some(1), shared]);
+        assert!(shared.is_some() || why_it_waits(&bench.state, 3).contains("cannot close ports"));
+    }
 }
 
 #[test]

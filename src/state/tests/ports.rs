@@ -76,6 +76,21 @@ fn publishing_needs_the_grant_and_a_rollback_does_not_reopen_a_port() {
     bench.apply(updating(1, "web", publishing(&[]))).unwrap();
 }
 
+#[test]
+fn a_rollback_to_a_spec_without_publish_keeps_what_both_have_open() {
+    let mut bench = StateFixture::new();
+    bench.apply_each([
+        granting(&["publish"]),
+        deploying(1, "web", json!({"ports": [80, 81]})),
+        updating(1, "web", json!({"ports": [80, 81], "publish": [80]})),
+        changing(1, AgentEdit::Rollback(Some(1))),
+    ]);
+    assert_eq!(
+        bench.state.agent(AgentId(1)).unwrap().spec.publish,
+        Some(vec![80])
+    );
+}
+
 /// The name of the agent to which the first link of agent 1 leads, or the error.
 fn target(bench: &StateFixture) -> String {
     let from = bench.state.agent(AgentId(1)).unwrap();
@@ -109,10 +124,11 @@ fn a_link_to_another_namespace_needs_the_reach_and_cannot_bypass_the_gateway() {
         .unwrap();
     assert_eq!(target(&bench), "bank-db");
 
-    // Through a link, a caller could forge the headers in which the gateway names its callers.
-    let exposed = json!({"ports": [80], "expose": {"protocol": "http"}});
-    bench.apply(updating(2, "bank-db", exposed)).unwrap();
-    assert!(target(&bench).contains("`allow.call`"));
+    // Through a link, a client could forge the header in which a call names its caller.
+    for takes_calls in [json!({"ports": [80], "expose": {"protocol": "http"}}), json!({})] {
+        bench.apply(updating(2, "bank-db", takes_calls)).unwrap();
+        assert!(target(&bench).contains("`allow.call`"));
+    }
 
     bench.put_namespace("shop", json!({})).unwrap();
     assert!(target(&bench).contains("was withdrawn"));

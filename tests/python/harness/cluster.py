@@ -175,7 +175,7 @@ class Cluster(dev.Cluster):
         config = self.directory / f"{name}.toml"
         config.write_text(
             f'name = "{name}"\ndata_dir = "{self.directory / name}"\nmanagers = []\n'
-            f'[probe]\nlisten = "127.0.0.1:{port}"\nca = "{fingerprint}"\n'
+            f'[probe]\nlisten = "127.0.0.1:{port}"\nca = "{fingerprint}"\n[agents]\nfirewall = false\n'
         )
         self._spawn(name, "runner", config)
         until(f"{name} listens", lambda: f"0100007F:{port:04X} 00000000:0000 0A" in Path("/proc/net/tcp").read_text())

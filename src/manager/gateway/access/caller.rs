@@ -95,7 +95,7 @@ pub(super) fn has_sign_in_page(state: &State, spec: &AgentSpec) -> bool {
         && state.gateway_settings().policy.allows_public(&spec.name)
         && state
             .sso_rules()
-            .any(|rule| rule.spec.key_claim.is_some() && covers(&rule.spec, &spec.name))
+            .any(|rule| rule.spec.key_claim.is_some() && !rule.spec.browser && covers(&rule.spec, &spec.name))
 }
 
 fn escaped(claim: &str) -> String {

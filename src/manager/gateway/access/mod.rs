@@ -20,6 +20,7 @@ pub(super) use self::{
     credential::{Credential, take_credential},
     oauth::metadata,
     session::{Cookies, protect_cookies},
+    sign_in::CALLBACK_PATH,
 };
 use super::{Call, site::Site};
 use crate::{
@@ -99,10 +100,8 @@ pub(super) fn is_navigation(request: &Request) -> bool {
     let headers = request.headers();
     match headers.get("sec-fetch-dest").and_then(|kind| kind.to_str().ok()) {
         Some(kind) => matches!(kind, "document" | "iframe" | "frame" | "embed" | "object"),
-        None => {
-            wants_page(headers)
-                && (request.method() == Method::GET || headers.contains_key("upgrade-insecure-requests"))
-        }
+        // Java's default client accepts HTML too.
+        None => wants_page(headers) && headers.contains_key("upgrade-insecure-requests"),
     }
 }
 
@@ -186,7 +185,12 @@ pub(super) fn check_origin(call: &Call, headers: &HeaderMap) -> Result<Option<He
         return if is_forged { Err(refused()) } else { Ok(None) };
     };
     let (origin, expose) = (given.to_str().unwrap_or_default(), &call.expose);
-    if origin.eq_ignore_ascii_case(&call.site.origin()) {
+    // A page with `Referrer-Policy: no-referrer` sends its own forms with `Origin: null`.
+    let is_own_form = origin == "null"
+        && headers
+            .get("sec-fetch-site")
+            .is_some_and(|site| site == "same-origin");
+    if is_own_form || origin.eq_ignore_ascii_case(&call.site.origin()) {
         return Ok(None);
     } else if expose
         .origins
@@ -207,15 +211,21 @@ pub(super) fn check_origin(call: &Call, headers: &HeaderMap) -> Result<Option<He
 fn is_embedded_elsewhere(call: &Call, headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_listed = |page: &str| {
-        let mut origins = call.expose.origins.iter();
+        let own = call.site.origin();
+        let mut origins = call.expose.origins.iter().chain([&own]);
         origins.any(|origin| {
             page.strip_prefix(origin.as_str())
                 .is_some_and(|path| path.starts_with('/'))
         })
     };
-    matches!(text("sec-fetch-site"), Some("same-site" | "cross-site"))
-        && text("sec-fetch-dest") != Some("document")
-        && !text("referer").is_some_and(is_listed)
+    let is_embedded = match text("sec-fetch-site") {
+        Some(site) => {
+            matches!(site, "same-site" | "cross-site") && text("sec-fetch-dest") != Some("document")
+        }
+        // Without TLS, only `Referer` can tell.
+        None => !wants_page(headers) && text("referer").is_some(),
+    };
+    is_embedded && !text("referer").is_some_and(is_listed)
 }
 
 /// Lets pages of `origin` read a response.

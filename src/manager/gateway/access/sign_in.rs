@@ -31,7 +31,7 @@ use crate::{
     oidc::{JwtError, code_in},
 };
 
-const CALLBACK_PATH: &str = "/_quorate/callback";
+pub(in crate::gateway) const CALLBACK_PATH: &str = "/_quorate/callback";
 const SIGN_IN_PATH: &str = "/_quorate/sign-in";
 const SIGN_OUT_PATH: &str = "/_quorate/sign-out";
 
@@ -169,12 +169,23 @@ impl Gateway {
         };
         let path = *paths.iter().find(|path| **path == request.uri().path())?;
         let query = query_of(request);
+        let from = request.headers().get("sec-fetch-site");
+        let is_forged = from.is_some_and(|site| site == "same-site" || site == "cross-site");
         Some(async move {
+            // The rule or the agent may have been created through another manager a moment ago.
+            if path != SIGN_OUT_PATH {
+                self.catch_up().await;
+            }
             confidential(match path {
                 CALLBACK_PATH => self.callback(&query),
                 SIGN_IN_PATH => self.finish_sign_in(site, &query, cookies).await,
+                _ if is_forged => Err(Problem::new(
+                    Code::Forbidden,
+                    "another site cannot sign you out: open this address directly",
+                )),
                 _ => {
-                    let mut response = "You are signed out of this site.\n".into_response();
+                    let text = "You are signed out of this site. If you entered a token, close the browser so that it forgets it.\n";
+                    let mut response = text.into_response();
                     let cookie = set_cookie(site, SESSION, "", Duration::ZERO);
                     response
                         .headers_mut()

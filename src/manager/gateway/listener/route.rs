@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::{extract::Request, response::Response};
+use axum::{
+    extract::Request,
+    http::{HeaderValue, header},
+    response::Response,
+};
 use tracing::Instrument;
 
 use super::Visitor;
@@ -24,9 +28,24 @@ impl Gateway {
 
     pub(in crate::gateway) async fn answer(
         self: &Arc<Self>,
-        mut request: Request,
+        request: Request,
         visitor: &Visitor,
     ) -> Result<Response, Problem> {
+        // Its URL has the issuer's code, which a page in the same origin could read from a refusal.
+        let is_callback = request.uri().path() == access::CALLBACK_PATH;
+        self.route(request, visitor).await.map_err(|problem| {
+            if is_callback {
+                problem.header(
+                    header::CONTENT_SECURITY_POLICY,
+                    HeaderValue::from_static("sandbox"),
+                )
+            } else {
+                problem
+            }
+        })
+    }
+
+    async fn route(self: &Arc<Self>, mut request: Request, visitor: &Visitor) -> Result<Response, Problem> {
         let client = site::client_address(&request, visitor.source, &self.settings.trusted_proxies);
         // Before the header is removed, which would hide a second one.
         let head = semantics::check_head(&request);
@@ -47,6 +66,7 @@ impl Gateway {
             return Ok(self.health.probe(&self.deps));
         }
         self.health.note_request();
+        prefix::check_service_worker(&site, &request)?;
         if let Some(preflight) = access::preflight(&self.deps.consensus.objects(), &site, &request) {
             return Ok(preflight);
         }

@@ -43,10 +43,14 @@ pub(super) enum Command {
     Hold = 8,
     /// Undoes `Hold`.
     Release = 9,
+    /// Refuses connections to a link's port on the loopback addresses.
+    Reserve = 10,
+    /// Exempts a user from `Reserve`.
+    Join = 11,
 }
 
 impl Command {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Check,
         Self::Close,
         Self::Open,
@@ -56,6 +60,8 @@ impl Command {
         Self::Admit,
         Self::Hold,
         Self::Release,
+        Self::Reserve,
+        Self::Join,
     ];
 
     pub(super) fn address(self) -> Ipv4Addr {

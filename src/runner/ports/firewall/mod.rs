@@ -42,6 +42,7 @@ pub(crate) struct Firewall {
 #[derive(Default)]
 struct Shared {
     replicas: Vec<Weak<ReplicaRules>>,
+    links: Vec<Weak<LinkRule>>,
     /// The ports of the last scan.
     held: BTreeSet<u16>,
 }
@@ -55,6 +56,22 @@ pub(crate) struct ReplicaRules {
     is_closed: bool,
     ports: Vec<u16>,
     published: Vec<u16>,
+    /// Those of `ports` on which another program was listening when the process started.
+    taken: Vec<u16>,
+}
+
+/// Lets a user connect to a link's port, which refuses all others but root. It expires a few seconds after this is dropped.
+pub(crate) struct LinkRule {
+    sender: Sender,
+    port: u16,
+}
+
+impl LinkRule {
+    fn apply(&self, root: &Sender) {
+        if self.sender.send(Command::Join, self.port) {
+            root.send(Command::Reserve, self.port);
+        }
+    }
 }
 
 impl ReplicaRules {
@@ -63,7 +80,7 @@ impl ReplicaRules {
         let of_port = |port: &u16| match (self.published.contains(port), self.has_own_user) {
             (true, true) => Command::Publish,
             // A port that had another program's listener may be a service of the machine.
-            (false, false) if self.is_closed && self.ownership.earlier.is_empty() => Command::Declare,
+            (false, false) if self.is_closed && !self.taken.contains(port) => Command::Declare,
             // An earlier process of this user may have published it.
             _ => Command::Forget,
         };
@@ -138,14 +155,24 @@ impl Firewall {
         has_own_user: bool,
         ports: Vec<u16>,
     ) -> io::Result<Option<Arc<ReplicaRules>>> {
-        let Some((root, user)) = self.root.as_ref().zip(ownership.user) else {
+        let Some(user) = ownership.user else {
             return Ok(None);
         };
+        let Some(root) = &self.root else {
+            // The table may still have the rules from before the firewall was turned off.
+            if has_own_user && *self.state.borrow() == FirewallState::Disabled {
+                Sender::of(user)?.send(Command::Open, NO_PORT);
+            }
+            return Ok(None);
+        };
+        let is_earlier = |socket: &sockets::Socket| ownership.earlier.contains(&socket.inode);
+        let is_taken = |port: &u16| sockets::listeners(*port).iter().any(is_earlier);
         let rules = Arc::new(ReplicaRules {
             sender: Sender::of(user)?,
             ownership: ownership.clone(),
             has_own_user,
             is_closed: spec.closes_ports(),
+            taken: ports.iter().copied().filter(is_taken).collect(),
             ports,
             published: spec.published().to_vec(),
         });
@@ -160,6 +187,21 @@ impl Firewall {
             self.restore();
         }
         Ok(Some(rules))
+    }
+
+    /// Reserves a port on which the runner is about to listen for a link of `user`.
+    ///
+    /// # Errors
+    /// If no socket can be opened.
+    pub(crate) fn guard_link(&self, port: u16, user: Option<u32>) -> io::Result<Option<Arc<LinkRule>>> {
+        let Some((root, user)) = self.root.as_ref().zip(user) else {
+            return Ok(None);
+        };
+        let sender = Sender::of(user)?;
+        let rule = Arc::new(LinkRule { sender, port });
+        rule.apply(root);
+        self.lock().links.push(Arc::downgrade(&rule));
+        Ok(Some(rule))
     }
 
     /// Installs the table if this runner may, and repeats all rules.
@@ -232,6 +274,9 @@ impl Firewall {
         if *self.state.borrow() == FirewallState::Active {
             self.hold_ports(root);
         }
+        self.lock()
+            .links
+            .retain(|rule| rule.upgrade().inspect(|rule| rule.apply(root)).is_some());
     }
 
     /// Keeps the table up to date, until this future is dropped.

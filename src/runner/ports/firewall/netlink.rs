@@ -19,6 +19,9 @@ const SET_SIZE: u32 = 1 << 17;
 /// After connection tracking and NAT, and before the usual filters.
 const PRIORITY: i32 = -10;
 
+/// `NFTA_SET_TIMEOUT`.
+const SET_TIMEOUT: u16 = 11;
+
 const FIRST_REGISTER: u32 = Registers::Reg3200 as u32;
 
 /// A value of a packet.
@@ -43,6 +46,7 @@ pub(super) enum Step {
     Add(&'static Set, Vec<Field>),
     Remove(&'static Set, Vec<Field>),
     Mark(u32),
+    /// Sets the mark to a hash of a field. `nft` could not load a saved ruleset in which a user id itself becomes the mark.
     MarkWith(Field),
     Jump(&'static CStr),
     Return,
@@ -90,7 +94,7 @@ pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Resu
     for (id, set) in (1..).zip(sets) {
         let mut request = batch.request().set_create().op_newset_do(&inet);
         let flags = SetFlags::Eval as u32 | set.timeout.map_or(0, |_| SetFlags::Timeout as u32);
-        let attributes = request
+        let mut attributes = request
             .encode()
             .push_table(table)
             .push_name(set.name)
@@ -102,7 +106,9 @@ pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Resu
             .push_size(SET_SIZE)
             .end_nested();
         if let Some(timeout) = set.timeout {
-            attributes.push_timeout(timeout.as_secs() * 1000);
+            // The bindings' `push_timeout` has the wrong byte order.
+            let millis = timeout.as_secs() * 1000;
+            push_attribute(attributes.as_vec_mut(), SET_TIMEOUT, &millis.to_be_bytes());
         }
     }
     for chain in chains {
@@ -129,6 +135,12 @@ pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Resu
     }
     batch.request().op_batch_end_do(&subsystem);
     Ok(socket.request_chained(&batch.finalize())?.recv_all()?)
+}
+
+fn push_attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
+    let attribute = write_header(bytes, kind);
+    bytes.extend(value);
+    finalize_nested_header(bytes, attribute);
 }
 
 /// Loads the parts of a key into consecutive registers.
@@ -190,7 +202,7 @@ fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprList
                     .end_nested(),
             )
         }
-        Step::MarkWith(field) => set_mark(load(list, &[*field])),
+        Step::MarkWith(field) => set_mark(hash(load(list, &[*field]))),
         Step::Jump(chain) => decide(list, VerdictCode::Jump, Some(chain)),
         Step::Return => decide(list, VerdictCode::Return, None),
         Step::Drop => decide(list, VerdictCode::Drop, None),
@@ -217,32 +229,54 @@ fn compare<P: Pusher>(list: PushExprListAttrs<P>, value: &[u8]) -> PushExprListA
         .end_nested()
 }
 
+/// The bindings have the wrong numbers for this expression's attributes.
 fn look_up<P: Pusher>(list: PushExprListAttrs<P>, set: &Set, flags: u32) -> PushExprListAttrs<P> {
-    let lookup = list.nested_elem().nested_data_lookup().push_set(set.name);
-    lookup
-        .push_sreg(FIRST_REGISTER)
-        .push_flags(flags)
-        .end_nested()
-        .end_nested()
+    const KEY_REGISTER: u16 = 2;
+    const FLAGS: u16 = 5;
+    encode(
+        list,
+        c"lookup",
+        Some(set),
+        &[(KEY_REGISTER, FIRST_REGISTER), (FLAGS, flags)],
+    )
 }
 
 /// The bindings lack this expression. `operation` is `NFT_DYNSET_OP_UPDATE` (1) or `NFT_DYNSET_OP_DELETE` (2).
 fn change<P: Pusher>(list: PushExprListAttrs<P>, set: &Set, operation: u32) -> PushExprListAttrs<P> {
-    const DATA: u16 = 2;
-    const SET_NAME: u16 = 1;
     const OPERATION: u16 = 3;
     const KEY_REGISTER: u16 = 4;
-    let mut expression = list.nested_elem().push_name(c"dynset");
+    encode(
+        list,
+        c"dynset",
+        Some(set),
+        &[(OPERATION, operation), (KEY_REGISTER, FIRST_REGISTER)],
+    )
+}
+
+/// With this seed, all numbers below 131,072 have different hashes, and none of them is 0 or root's mark.
+fn hash<P: Pusher>(list: PushExprListAttrs<P>) -> PushExprListAttrs<P> {
+    let (source, destination) = ((1, FIRST_REGISTER), (2, FIRST_REGISTER));
+    let (length, modulus, seed) = ((3, 4), (4, u32::MAX), (5, 2));
+    encode(list, c"hash", None, &[source, destination, length, modulus, seed])
+}
+
+/// Encodes an expression without the bindings. `linux/netfilter/nf_tables.h` has the numbers of the attributes.
+fn encode<P: Pusher>(
+    list: PushExprListAttrs<P>,
+    name: &CStr,
+    set: Option<&Set>,
+    numbers: &[(u16, u32)],
+) -> PushExprListAttrs<P> {
+    const DATA: u16 = 2;
+    const SET_NAME: u16 = 1;
+    let mut expression = list.nested_elem().push_name(name);
     let bytes = expression.as_vec_mut();
     let data = push_nested_header(bytes, DATA);
-    for (kind, value) in [
-        (SET_NAME, set.name.to_bytes_with_nul()),
-        (OPERATION, &operation.to_be_bytes()),
-        (KEY_REGISTER, &FIRST_REGISTER.to_be_bytes()),
-    ] {
-        let attribute = write_header(bytes, kind);
-        bytes.extend(value);
-        finalize_nested_header(bytes, attribute);
+    if let Some(set) = set {
+        push_attribute(bytes, SET_NAME, set.name.to_bytes_with_nul());
+    }
+    for (kind, number) in numbers {
+        push_attribute(bytes, *kind, &number.to_be_bytes());
     }
     finalize_nested_header(bytes, data);
     expression.end_nested()

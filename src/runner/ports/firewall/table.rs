@@ -1,13 +1,18 @@
 //! The nftables table `inet quorate`. Its rules never change, and all runners of a network namespace share it.
 //!
 //! The kernel knows the user of a socket only for packets that leave it. So a connection is judged by its SYN-ACK, which has the
-//! listener's user. The caller's user travels in the connection's mark. No later packet is judged, so connections that are older
+//! listener's user. A hash of the caller's user travels in the connection's mark. No later packet is judged, so connections that are older
 //! than the table are not affected.
 //!
 //! An element can outlive its runner, and must not harm the machine's own services then. Those without a timeout name only users
-//! that are reserved for agents. The only set that names a port without a user expires within seconds.
+//! that are reserved for agents. The sets that name a port without a user expire within seconds.
 
-use std::{ffi::CStr, io, time::Duration};
+use std::{
+    ffi::CStr,
+    io,
+    net::{Ipv4Addr, Ipv6Addr},
+    time::Duration,
+};
 
 use netlink_bindings::nftables::{CtKeys, MetaKeys, PayloadBase};
 use nix::libc;
@@ -53,12 +58,16 @@ static DECLARED: Set = set(c"declared", &[USER_TYPE, PORT_TYPE], WITHOUT_RUNNER)
 /// The closed ports that are listened on, and the marks that may connect to them.
 static HELD: Set = set(c"held", &[PORT_TYPE], UNTIL_NEXT_SCAN);
 static HOLDERS: Set = set(c"holders", &[MARK_TYPE, PORT_TYPE], UNTIL_NEXT_SCAN);
+/// The ports of links, and the users that may connect to them.
+static LINKS: Set = set(c"links", &[PORT_TYPE], UNTIL_NEXT_SCAN);
+static LINKED: Set = set(c"linked", &[USER_TYPE, PORT_TYPE], UNTIL_NEXT_SCAN);
 
 const USER: Field = Field::Meta(MetaKeys::Skuid);
 const MARK: Field = Field::Connection(CtKeys::Mark);
 const SOURCE_PORT: Field = Field::Header(PayloadBase::TransportHeader, 0, 2);
 const PORT: Field = Field::Header(PayloadBase::TransportHeader, 2, 2);
 const ADDRESS: Field = Field::Header(PayloadBase::NetworkHeader, 16, 4);
+const ADDRESS_V6: Field = Field::Header(PayloadBase::NetworkHeader, 24, 16);
 
 /// The mark of root's connections: "quor". Zero is the mark of all other hosts.
 const ROOT: u32 = 0x7175_6f72;
@@ -101,8 +110,28 @@ fn loopback() -> Step {
     is(Field::Meta(MetaKeys::Oif), 1)
 }
 
+fn family(number: i32) -> Step {
+    Step::Is(Field::Meta(MetaKeys::Nfproto), vec![number as u8])
+}
+
 fn ipv4() -> Step {
-    Step::Is(Field::Meta(MetaKeys::Nfproto), vec![libc::NFPROTO_IPV4 as u8])
+    family(libc::NFPROTO_IPV4)
+}
+
+fn bridge(interface: MetaKeys) -> Step {
+    Step::Is(Field::Meta(interface), BRIDGE_PREFIX.into())
+}
+
+/// Refuses connections to the containers that Quorate has created, except through a published port.
+fn refuse_to_containers(condition: Option<Step>) -> Vec<Step> {
+    let mut rule = vec![bridge(MetaKeys::Oifname)];
+    rule.extend(condition);
+    rule.extend([
+        Step::Is(Field::Connection(CtKeys::Direction), vec![0]),
+        has_bit(CtKeys::Status, STATUS_DNAT, false),
+        Step::Prohibit,
+    ]);
+    rule
 }
 
 fn command(command: Command) -> Vec<Step> {
@@ -119,8 +148,10 @@ fn command(command: Command) -> Vec<Step> {
             Step::Remove(&DECLARED, vec![USER, PORT]),
         ],
         Command::Admit => vec![Step::MarkWith(USER), Step::Add(&HOLDERS, vec![MARK, PORT])],
+        Command::Join => vec![Step::Add(&LINKED, vec![USER, PORT])],
         // These affect every user, so only root may send them.
         Command::Hold => vec![is(USER, 0), Step::Add(&HELD, vec![PORT])],
+        Command::Reserve => vec![is(USER, 0), Step::Add(&LINKS, vec![PORT])],
         Command::Release => vec![is(USER, 0), Step::Remove(&HELD, vec![PORT])],
     };
     let address = Step::Is(ADDRESS, command.address().octets().into());
@@ -138,8 +169,24 @@ fn command(command: Command) -> Vec<Step> {
 /// The kernel's.
 pub fn install() -> io::Result<()> {
     let chain = |name, hook, rules| Chain { name, hook, rules };
+    let to_link = |family: Step, address: Step| {
+        let is_foreign = Step::NotIn(&LINKED, vec![USER, PORT]);
+        vec![
+            family,
+            address,
+            tcp(),
+            Step::In(&LINKS, vec![PORT]),
+            is_foreign,
+            Step::Reset,
+        ]
+    };
     let call = vec![
-        vec![is(USER, 0), Step::Mark(ROOT)],
+        vec![is(USER, 0), Step::Mark(ROOT), Step::Return],
+        to_link(ipv4(), Step::Is(ADDRESS, Ipv4Addr::LOCALHOST.octets().into())),
+        to_link(
+            family(libc::NFPROTO_IPV6),
+            Step::Is(ADDRESS_V6, Ipv6Addr::LOCALHOST.octets().into()),
+        ),
         vec![Step::In(&AGENTS, vec![USER]), Step::MarkWith(USER)],
         vec![tcp(), Step::In(&DECLARED, vec![USER, PORT]), Step::MarkWith(USER)],
     ];
@@ -167,13 +214,12 @@ pub fn install() -> io::Result<()> {
         vec![loopback(), tcp(), handshake(SYN), Step::Jump(c"call")],
         vec![tcp(), handshake(SYN | ACK), Step::Jump(c"answer")],
         // Docker lets every process of the machine reach every container. Agents may reach only the published ports.
-        vec![
-            Step::Is(Field::Meta(MetaKeys::Oifname), BRIDGE_PREFIX.into()),
-            Step::In(&AGENTS, vec![USER]),
-            Step::Is(Field::Connection(CtKeys::Direction), vec![0]),
-            has_bit(CtKeys::Status, STATUS_DNAT, false),
-            Step::Prohibit,
-        ],
+        refuse_to_containers(Some(Step::In(&AGENTS, vec![USER]))),
+    ];
+    // Before version 28, Docker may also forward the packets of any host that has a route to a container.
+    let forward = vec![
+        vec![bridge(MetaKeys::Iifname), Step::Return],
+        refuse_to_containers(None),
     ];
     // A SYN-ACK with a SYN cookie has no socket, and so no user. These rules also refuse a caller at once.
     let refuse = vec![
@@ -192,8 +238,11 @@ pub fn install() -> io::Result<()> {
         chain(c"answer", None, answer),
         chain(c"refuse", None, refuse),
         chain(c"output", Some(libc::NF_INET_LOCAL_OUT), output),
+        chain(c"forward", Some(libc::NF_INET_FORWARD), forward),
         chain(c"input", Some(libc::NF_INET_LOCAL_IN), input),
     ];
-    let sets = [&AGENTS, &CLOSED, &OWN, &PUBLISHED, &DECLARED, &HELD, &HOLDERS];
+    let sets = [
+        &AGENTS, &CLOSED, &OWN, &PUBLISHED, &DECLARED, &HELD, &HOLDERS, &LINKS, &LINKED,
+    ];
     netlink::install(c"quorate", &sets, &chains)
 }

@@ -2,12 +2,15 @@
 //!
 //! Links with the same `local_port` share a listener, and the client's user decides between them. A connection from any other
 //! user is reset, so a neighbour cannot use a replica's permission.
+//!
+//! A client may write and close before its connection is accepted, and the kernel then no longer knows its user. The firewall has
+//! refused other users by then, so such a connection is carried if all links on the port are equivalent.
 
 use std::{
     collections::BTreeMap,
     future::pending,
     io,
-    net::{Ipv4Addr, Ipv6Addr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
@@ -21,8 +24,11 @@ use tokio::{
 use crate::{
     agents::free_port,
     files::sync::Gate,
-    model::{LINK_CONNECTIONS, Link},
-    ports::sockets,
+    model::{LINK_CONNECTIONS, Link, Name, name_prefix},
+    ports::{
+        firewall::{Firewall, LinkRule},
+        sockets,
+    },
     wire::RelayedTcp,
 };
 
@@ -33,8 +39,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A client's connection, and the gates of all processes that may have opened it.
-pub(super) type Accepted = (RelayedTcp, Vec<Gate>);
+/// A client's connection, and all links through which it may have been opened.
+pub(super) type Accepted = (RelayedTcp, Vec<Weak<Member>>);
 
 /// The listeners of one runner, by port.
 #[derive(Default)]
@@ -52,6 +58,9 @@ struct Listener {
 pub(super) struct Member {
     listener: Arc<Listener>,
     pub link: Link,
+    /// The agent that has the link.
+    from: Name,
+    _rule: Option<Arc<LinkRule>>,
     /// `None` if the program may change its user.
     user: Option<u32>,
     /// Set once the process is followed.
@@ -59,28 +68,29 @@ pub(super) struct Member {
     queue: mpsc::Sender<Accepted>,
 }
 
-fn listen(socket: TcpSocket, address: std::net::SocketAddr) -> io::Result<TcpListener> {
+fn bind(socket: TcpSocket, address: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(LINK_CONNECTIONS)
+    socket.bind(address).map(|()| socket)
 }
 
 impl Listener {
-    fn bind(port: u16) -> io::Result<Arc<Self>> {
-        let ipv4 = listen(TcpSocket::new_v4()?, (Ipv4Addr::LOCALHOST, port).into())?;
-        let ipv6 =
-            match TcpSocket::new_v6().and_then(|socket| listen(socket, (Ipv6Addr::LOCALHOST, port).into())) {
-                // The replica's clients could reach that other program instead.
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
-                other => other.ok(),
-            };
-        let members = Mutex::default();
-        Ok(Arc::new(Self {
+    /// It calls `guard` once it has the port, and before any client can connect.
+    fn open<T>(port: u16, guard: impl FnOnce() -> io::Result<T>) -> io::Result<(Arc<Self>, T)> {
+        let ipv4 = bind(TcpSocket::new_v4()?, (Ipv4Addr::LOCALHOST, port).into())?;
+        let ipv6 = TcpSocket::new_v6().and_then(|socket| bind(socket, (Ipv6Addr::LOCALHOST, port).into()));
+        let ipv6 = match ipv6 {
+            // The replica's clients could reach that other program instead.
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+            other => other.ok(),
+        };
+        let guard = guard()?;
+        let listener = Self {
             port,
-            ipv4,
-            ipv6,
-            members,
-        }))
+            ipv4: ipv4.listen(LINK_CONNECTIONS)?,
+            ipv6: ipv6.map(|socket| socket.listen(LINK_CONNECTIONS)).transpose()?,
+            members: Mutex::default(),
+        };
+        Ok((Arc::new(listener), guard))
     }
 
     fn members(&self) -> Vec<Arc<Member>> {
@@ -97,11 +107,18 @@ impl Listener {
             .map(|socket| socket.user);
         let stream = RelayedTcp::new(stream).ok()?;
         let mut owners = self.members();
-        owners.retain(|one| one.user.is_none() || one.user == user);
-        // Processes that share a user cannot be told apart, so the output waits for the saves of them all.
-        let gates = owners.iter().filter_map(|one| one.gate.get().cloned()).collect();
+        if user.is_some() {
+            owners.retain(|one| one.user.is_none() || one.user == user);
+        } else if !owners.windows(2).all(|pair| pair[0].is_equivalent_to(&pair[1])) {
+            tracing::warn!(
+                port = self.port,
+                "dropped a connection whose client has already closed it, because different links share its `local_port`"
+            );
+            return None;
+        }
         let owner = owners.iter().max_by_key(|one| one.gate.get().is_some())?;
-        owner.queue.try_send((stream, gates)).ok()
+        let owners = owners.iter().map(Arc::downgrade).collect();
+        owner.queue.try_send((stream, owners)).ok()
     }
 }
 
@@ -112,20 +129,22 @@ impl Listeners {
     /// If the port is taken.
     pub(super) fn join(
         &self,
-        link: &Link,
+        firewall: &Firewall,
+        (from, link): (&Name, &Link),
         port: Option<u16>,
         user: Option<u32>,
     ) -> io::Result<(Arc<Member>, mpsc::Receiver<Accepted>)> {
         let mut all = lock(&self.0);
         all.retain(|_, listener| listener.strong_count() > 0);
-        let listener = match port.and_then(|port| all.get(&port)?.upgrade()) {
-            Some(shared) => shared,
-            None => Listener::bind(port.map_or_else(free_port::find, Ok)?)?,
+        let port = port.map_or_else(free_port::find, Ok)?;
+        let guard = || firewall.guard_link(port, user);
+        let (listener, rule) = match all.get(&port).and_then(Weak::upgrade) {
+            Some(shared) => (shared, guard()?),
+            None => Listener::open(port, guard)?,
         };
         all.insert(listener.port, Arc::downgrade(&listener));
         let is_ambiguous = |other: &Arc<Member>| {
-            other.user.zip(user).is_none_or(|(theirs, own)| theirs == own)
-                && (&other.link.agent, other.link.port) != (&link.agent, link.port)
+            other.user.zip(user).is_none_or(|(theirs, own)| theirs == own) && !other.leads_where(link)
         };
         if listener.members().iter().any(is_ambiguous) {
             return Err(io::Error::other(
@@ -136,6 +155,8 @@ impl Listeners {
         let member = Arc::new(Member {
             listener: listener.clone(),
             link: link.clone(),
+            from: from.clone(),
+            _rule: rule,
             user,
             gate: OnceLock::new(),
             queue,
@@ -146,6 +167,15 @@ impl Listeners {
 }
 
 impl Member {
+    fn leads_where(&self, link: &Link) -> bool {
+        (&self.link.agent, self.link.port) == (&link.agent, link.port)
+    }
+
+    /// Whether both have the same target, and the same permission to reach it.
+    fn is_equivalent_to(&self, other: &Self) -> bool {
+        self.leads_where(&other.link) && name_prefix(&self.from) == name_prefix(&other.from)
+    }
+
     pub(super) fn port(&self) -> u16 {
         self.listener.port
     }

@@ -79,7 +79,7 @@ impl Links {
     /// # Errors
     /// Why a port cannot be used, and what to do.
     pub(crate) fn open(
-        services: &LinkServices,
+        services: &RunnerServices,
         spec: &AgentSpec,
         user: Option<u32>,
         ports: &[u16],
@@ -87,7 +87,9 @@ impl Links {
         let mut links = Self::default();
         for (index, link) in spec.links.iter().enumerate() {
             let port = ports.get(index).copied().or(link.local_port);
-            let (member, queue) = services.listeners.join(link, port, user).map_err(|error| {
+            let listeners = &services.links.listeners;
+            let joined = listeners.join(&services.firewall, (&spec.name, link), port, user);
+            let (member, queue) = joined.map_err(|error| {
                 let port = port.map_or_else(|| "a free port".into(), |port| format!("port {port}"));
                 format!(
                     "its link to `{}` cannot listen on {port}: {error}; change or remove `local_port`",
@@ -187,7 +189,9 @@ impl Carrier {
         }
     }
 
-    async fn carry(self: Arc<Self>, index: usize, target: String, (client, gates): Accepted) {
+    async fn carry(self: Arc<Self>, index: usize, target: String, (client, owners): Accepted) {
+        // Processes that share a user cannot be told apart, so the output waits for the saves of them all.
+        let gates = Vec::from_iter(owners.iter().filter_map(|one| one.upgrade()?.gate.get().cloned()));
         let permits = (
             self.connections.try_acquire(),
             self.services.links.connections.try_acquire(),

@@ -57,6 +57,10 @@ enum DialError {
         "the container has only loopback addresses, from which a server might trust the connection without a password"
     )]
     NoAddress,
+    #[error(
+        "the agent listens only on `[::1]:{0}`, and its container has no other IPv6 address to connect from: listen on 127.0.0.1"
+    )]
+    OnlyIpv6(u16),
 }
 
 impl From<DialError> for ProxyError {
@@ -98,8 +102,31 @@ impl Proxy {
         }
     }
 
-    /// Connects to a process's listener on a port, on whichever address that listens.
+    /// Connects to a process's listener on a port, and records whether another program has that port.
     async fn to_port_of(
+        &self,
+        endpoint: &Endpoint,
+        port: u16,
+        source: Source,
+    ) -> Result<TcpStream, DialError> {
+        let connected = self.to_listener(endpoint, port, source).await;
+        if endpoint.ownership.ports.contains(&port) {
+            let is_foreign =
+                |error: &&DialError| matches!(error, DialError::Foreign(_) | DialError::Neighbour(_));
+            let why = connected
+                .as_ref()
+                .err()
+                .filter(is_foreign)
+                .map(ToString::to_string);
+            endpoint
+                .foreign_listener
+                .send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
+        }
+        connected
+    }
+
+    /// Tries the loopback addresses, and then the others on which the process listens.
+    async fn to_listener(
         &self,
         endpoint: &Endpoint,
         port: u16,
@@ -131,15 +158,11 @@ impl Proxy {
                 return Ok(stream);
             }
         }
-        let failure = failure.unwrap_or(DialError::Foreign(port));
-        let why =
-            matches!(failure, DialError::Foreign(_) | DialError::Neighbour(_)).then(|| failure.to_string());
-        if endpoint.ownership.ports.contains(&port) {
-            endpoint
-                .foreign_listener
-                .send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
+        if source == Source::Container && listeners.iter().any(|one| one.address.ip() == LOOPBACK[1]) {
+            failure.take_if(|error| matches!(error, DialError::Refused(..)));
+            return Err(failure.unwrap_or(DialError::OnlyIpv6(port)));
         }
-        Err(failure)
+        Err(failure.unwrap_or(DialError::Foreign(port)))
     }
 
     /// Checks who has accepted a connection, before anything is sent.
@@ -189,7 +212,7 @@ async fn connect(server: SocketAddr, source: Source) -> Result<TcpStream, DialEr
 }
 
 /// Connects to any server on a port of the container's loopback interface.
-pub(super) async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
+pub(crate) async fn to_port(port: u16) -> Result<TcpStream, ProxyError> {
     let [first, second] = LOOPBACK.map(|ip| SocketAddr::new(ip, port));
     match connect(first, Source::Loopback).await {
         Ok(stream) => Ok(stream),

@@ -107,7 +107,12 @@ impl Endpoint {
             Via::Tcp => (&self.from_clients, GATEWAY_CONNECTIONS / 2),
             Via::Api | Via::Agent => (&self.taken, PROXIED_IN / 2),
         };
-        place(places, "the replica has", limit)
+        let who = if via.is_lasting() {
+            "the target's replica has"
+        } else {
+            "the replica has"
+        };
+        place(places, who, limit)
     }
 
     pub(super) fn has_gateway_calls(&self) -> bool {

@@ -30,6 +30,8 @@ const UNANSWERED: Duration = Duration::from_secs(30);
 struct Traffic {
     has_moved: AtomicBool,
     is_unanswered: AtomicBool,
+    /// Whether the server's bytes wait for a slow client.
+    is_blocked: AtomicBool,
     moved: Notify,
 }
 
@@ -45,7 +47,7 @@ impl Traffic {
         let mut last = Instant::now();
         loop {
             sleep(QUIET).await;
-            if self.has_moved.swap(false, Ordering::Relaxed) {
+            if self.has_moved.swap(false, Ordering::Relaxed) || self.is_blocked.load(Ordering::Relaxed) {
                 last = Instant::now();
             } else if !self.is_unanswered.load(Ordering::Relaxed) || last.elapsed() >= UNANSWERED {
                 return;
@@ -61,9 +63,9 @@ impl Traffic {
 }
 
 /// The stream to the client.
-struct Metered<'a>(Stream, &'a Traffic);
+struct Metered<'a, S>(S, &'a Traffic);
 
-impl AsyncRead for Metered<'_> {
+impl<S: AsyncRead + Unpin> AsyncRead for Metered<'_, S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -75,14 +77,16 @@ impl AsyncRead for Metered<'_> {
     }
 }
 
-impl AsyncWrite for Metered<'_> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<'_, S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.1.note(false);
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        let written = Pin::new(&mut self.0).poll_write(context, bytes);
+        self.1.is_blocked.store(written.is_pending(), Ordering::Relaxed);
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -121,5 +125,28 @@ pub(super) async fn carry(
         carried = splice_lasting(Metered(stream, &traffic), server) => carried,
         () = drained => Ok(()),
         () = endpoint.stopping.cancelled() => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt, duplex},
+        time::timeout,
+    };
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_is_not_idle_while_a_slow_client_holds_up_the_response() {
+        let traffic = Traffic::default();
+        let (near, mut client) = duplex(4);
+        let mut stream = Metered(near, &traffic);
+        let waited = async {
+            assert!(timeout(2 * UNANSWERED, traffic.until_idle()).await.is_err());
+            client.read_exact(&mut [0; 8]).await.unwrap();
+            timeout(3 * QUIET, traffic.until_idle()).await.unwrap();
+        };
+        tokio::join!(stream.write_all(&[0; 8]), waited).0.unwrap();
     }
 }

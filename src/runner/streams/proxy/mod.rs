@@ -27,7 +27,8 @@ use tokio::{
 };
 use tokio_util::{either::Either, sync::CancellationToken};
 
-use self::{caller::WhileCalled, dial::to_port};
+use self::caller::WhileCalled;
+pub(crate) use self::dial::to_port;
 pub(crate) use self::{
     dial::{Socket, Source},
     endpoint::Endpoint,
@@ -233,6 +234,12 @@ impl Proxy {
         // A call in flight may be waiting for this one, such as the answer to an MCP server's question.
         let is_finishing = via == Via::Gateway && endpoint.has_gateway_calls();
         let call = endpoint.activity.incoming(is_finishing).ok_or_else(stopping)?;
+        // Raw connections may be idle for days, and must leave room for HTTP.
+        if via == Via::Tcp && self.from_gateway.available_permits() <= GATEWAY_CONNECTIONS as usize / 4 {
+            return Err(ProxyError::Full(
+                "the container has too many connections from the gateway".into(),
+            ));
+        }
         let shared = match via {
             Via::Gateway | Via::Tcp => Some(place(
                 &self.from_gateway,

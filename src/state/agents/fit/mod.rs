@@ -261,12 +261,16 @@ impl<'a> FeasibilityChecker<'a> {
         port.map_or(Ok(()), |port| Err(FilterFailure::PortTaken { port }))
     }
 
-    /// An adopted container without a firewall holds the agents of one namespace. Those of pools have a tenant anyway.
+    /// A container without a firewall holds the agents of one namespace. Those of pools have a tenant anyway.
     fn open_ports(&self, container: &Container) -> Result<(), FilterFailure<'a>> {
         let firewall = container.assessment.as_ref().and_then(|host| host.firewall);
-        let is_open = firewall.is_some_and(|state| state != FirewallState::Active)
-            && container.adoption.as_ref().is_some_and(|one| one.adopted)
-            && container.labels.engine.get(POOL_LABEL).is_none();
+        let is_adopted = container.adoption.as_ref().is_some_and(|one| one.adopted);
+        let is_open = match firewall {
+            Some(FirewallState::Active) => false,
+            Some(FirewallState::Unavailable) => true,
+            // The owner of any other runner has chosen to run it without separation, as `quorate dev` does.
+            _ => is_adopted,
+        } && container.labels.engine.get(POOL_LABEL).is_none();
         if !is_open || self.tie.is_some() || self.state.namespaces.is_empty() {
             return Ok(());
         }

@@ -50,6 +50,19 @@ fn a_rollback_and_a_revert_keep_a_token_from_version_5() {
 }
 
 #[test]
+fn a_failed_update_pauses_if_a_revert_would_close_the_ports_of_healthy_replicas() {
+    for (before, expected) in [
+        (json!({}), RolloutState::Paused),
+        (json!({"publish": []}), RolloutState::Reverted),
+    ] {
+        let mut world = World::at_version(5, before);
+        world.update(json!({"command": "crash", "publish": []}));
+        world.run(60);
+        assert_eq!(world.rollout(), expected);
+    }
+}
+
+#[test]
 fn a_change_for_an_earlier_generation_is_rejected_and_leaves_its_key_unused() {
     let mut world = World::at_version(5, json!({}));
     world.edit(AgentEdit::Scale(2)).unwrap();

@@ -93,7 +93,7 @@ keys.max_keys                | back   | 7 | 8 | {keyed: true}
 keys.max_timers              | back   | 7 | 8 | {keyed: true}
 kind                         | back   | job | service
 labels.team                  | back   | a | b
-links                        | back   | [{agent: a}] | [{agent: b, port: 80, local_port: 81, name: C}]
+links                        | back   | [{agent: a}] | [{agent: b, port: 80, local_port: 8081, name: C}]
 local_api                    | back   | loopback | socket
 mailbox.ack_seconds          | back   | 7 | 8
 mailbox.max_attempts         | back   | 7 | 8
