@@ -90,7 +90,7 @@ pub use self::{
 use crate::{
     config::RunnerConfig,
     model::{
-        ContainerId, HostInfo, IncarnationClaim, Labels, Resources, Revision, error_chain,
+        ContainerId, HostInfo, IncarnationClaim, Labels, Revision, error_chain,
         session::{Hello, PlacementReport},
     },
     security::{JoinToken, files::claim_dir},
@@ -206,7 +206,6 @@ struct Runner {
 impl Runner {
     fn new(config: &RunnerConfig, shim: PathBuf, held: &File) -> Result<Self, RunnerError> {
         let root = Path::new("/");
-        let found = containers::host_info::resources(root);
         let mut about = Hello {
             name: config.name.parse().map_err(|e| RunnerError::config("name", e))?,
             // Zero stands for no start at all.
@@ -219,11 +218,7 @@ impl Runner {
             engine_proof: None,
             labels: Labels::new(config.labels.clone()).map_err(|e| RunnerError::config("labels", e))?,
             capabilities: containers::host_info::capabilities(),
-            resources: Resources {
-                cpu_millis: config.capacity.cpu_millis.unwrap_or(found.cpu_millis),
-                memory_bytes: config.capacity.memory.map_or(found.memory_bytes, |size| size.0),
-                gpus: config.capacity.gpus.unwrap_or(found.gpus),
-            },
+            resources: containers::host_info::capacity(root, config),
             assessment: None,
             placements: Vec::new(),
             results: Vec::new(),

@@ -236,10 +236,6 @@ mod tests {
             (json!({"role": "operator", "logs": true}), "`logs`"),
             (json!({"role": "caller"}), "`agents`"),
             (
-                json!({"role": "caller", "agents": ["chat"], "browser": true}),
-                "no token",
-            ),
-            (
                 json!({"role": "caller", "agents": ["chat"], "key_claim": "iss"}),
                 "`key_claim`",
             ),

@@ -14,6 +14,7 @@ use nix::{
 
 pub(crate) use crate::machine::{disk, memory_limit, memory_of_machine};
 use crate::{
+    config::RunnerConfig,
     machine::{cgroups, is_root_cgroup},
     model::{Capabilities, HostInfo, Resources},
 };
@@ -23,6 +24,16 @@ pub(crate) fn capabilities() -> Capabilities {
     Capabilities {
         platform: format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
         runner: env!("CARGO_PKG_VERSION").to_owned(),
+    }
+}
+
+/// The capacity that the runner offers: what its configuration says, or else what it detects.
+pub(crate) fn capacity(root: &Path, config: &RunnerConfig) -> Resources {
+    let (found, given) = (resources(root), &config.capacity);
+    Resources {
+        cpu_millis: given.cpu_millis.unwrap_or(found.cpu_millis),
+        memory_bytes: given.memory.map_or(found.memory_bytes, |size| size.0),
+        gpus: given.gpus.unwrap_or(found.gpus),
     }
 }
 

@@ -109,7 +109,7 @@ fn a_container_that_cannot_close_ports_holds_one_namespace() {
         (FirewallState::Active, Some(1)),
     ] {
         let (mut bench, planner) = (
-            with_namespaces(StateFixture::with_containers(1)),
+            with_namespaces(StateFixture::with_containers(1).at_version(5)),
             &mut Planner::default(),
         );
         let host = HostInfo {

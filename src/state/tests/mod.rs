@@ -14,7 +14,6 @@ mod hub;
 mod liveness;
 mod migration_fixture;
 mod migrations;
-mod ports;
 mod property;
 mod restore_points;
 mod store;

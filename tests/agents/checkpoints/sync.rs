@@ -33,11 +33,15 @@ impl Scene {
         let (own, peer) = (Target::default(), Target::default());
         let app = json!({
             "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600},
-            "local_api": "loopback", "ports": [own.listen().await], "allow": {"send": ["app-peer"], "call": ["app-peer"]},
+            "local_api": "loopback", "any_listener": true, "ports": [own.listen().await], "allow": {"send": ["app-peer"], "call": ["app-peer"]},
         });
         stage.deploy("app", IDLE, app).await;
         stage
-            .deploy("app-peer", IDLE, json!({"ports": [peer.listen().await]}))
+            .deploy(
+                "app-peer",
+                IDLE,
+                json!({"ports": [peer.listen().await], "any_listener": true}),
+            )
             .await;
         stage.running("app").await;
         stage.running("app-peer").await;

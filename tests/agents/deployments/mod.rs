@@ -171,7 +171,7 @@ async fn an_agent_does_not_get_the_calls_for_its_neighbours_port() {
 async fn calls_to_and_from_a_migrated_replica_go_on_during_its_grace() {
     let stage = Stage::with(&["a", "b"]).await;
     let fields = json!({
-        "ports": [Target::default().listen().await], "on_disconnect": "at_least_once",
+        "ports": [Target::default().listen().await], "any_listener": true, "on_disconnect": "at_least_once",
         "local_api": "loopback", "stop_grace_seconds": 600,
     });
     stage

@@ -188,7 +188,9 @@ async fn a_token_reaches_as_far_as_its_role_and_its_life(stage: &Stage, port: u1
 /// What listens at its port outlives the process, so only the proxy can end these calls.
 async fn calls_follow_a_migration(stage: &Stage, caller: &Caller, port: u16) {
     const AT: &str = "/api/v1/agents/mover/proxy";
-    stage.deploy("mover", IDLE, json!({"ports": [port]})).await;
+    stage
+        .deploy("mover", IDLE, json!({"ports": [port], "any_listener": true}))
+        .await;
     let before = stage.running("mover").await.replicas[0].epoch;
     let endless = Body::from_stream(stream::pending::<io::Result<String>>());
     let lasting = caller.send("PUT", &format!("{AT}/echo"), &[], endless).await;
@@ -273,7 +275,11 @@ async fn operators_reach_agents_and_containers_from_any_manager() {
     let (target, caller) = (Target::default(), Caller::of_manager(&stage, 0));
     let ports = [target.listen().await, target.listen().await];
     stage
-        .deploy("web", IDLE, json!({"ports": ports, "replicas": 2}))
+        .deploy(
+            "web",
+            IDLE,
+            json!({"ports": ports, "replicas": 2, "any_listener": true}),
+        )
         .await;
     stage.running("web").await;
     let all = async {
@@ -364,10 +370,16 @@ async fn agents_call_each_other_by_name_within_their_policy() {
         ("shop-front", json!({"local_api": "loopback", "labels": shop})),
         (
             "shop-api",
-            json!({"local_api": "loopback", "ports": [target.listen().await], "labels": shop}),
+            json!({"local_api": "loopback", "ports": [target.listen().await], "any_listener": true, "labels": shop}),
         ),
-        ("shop-stranger", json!({"ports": [target.listen().await]})),
-        ("vault", json!({"ports": [target.listen().await]})),
+        (
+            "shop-stranger",
+            json!({"ports": [target.listen().await], "any_listener": true}),
+        ),
+        (
+            "vault",
+            json!({"ports": [target.listen().await], "any_listener": true}),
+        ),
         (
             "a-1",
             json!({"local_api": "loopback", "allow": {"call": ["shop-*"]}}),

@@ -92,6 +92,8 @@ key rm thing@alice
 gateway url thing
 gateway allow thing-*
 gateway disallow thing
+gateway allow-tcp thing-*
+gateway disallow-tcp thing
 events --object thing";
 
 /// The nouns that concern the cluster or this machine, and take full names.

@@ -7,5 +7,6 @@ mod emergency;
 mod endings;
 pub(crate) mod jobs;
 mod judged;
+mod ports;
 mod runs;
 pub(super) mod updates;

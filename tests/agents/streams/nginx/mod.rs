@@ -19,7 +19,9 @@ async fn the_proxy_differs_from_nginx_only_where_the_docs_say_so() {
     let nginx = installed("nginx/bin/nginx");
     let stage = Stage::with(&["a"]).await;
     let ports = Ports::take(2);
-    stage.deploy("web", IDLE, json!({"ports": [ports.first]})).await;
+    stage
+        .deploy("web", IDLE, json!({"ports": [ports.first], "any_listener": true}))
+        .await;
     stage.running("web").await;
     let output = Command::new("python3")
         .arg("-B")

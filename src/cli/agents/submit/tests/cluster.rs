@@ -144,6 +144,11 @@ impl Cluster {
 
     /// Lets the rollout of the latest generation miss its deadline.
     pub fn fail_rollout(&mut self) {
-        assert!(self.fixture.fail_rollout(ID));
+        assert!(self.try_revert());
+    }
+
+    /// The same, but the rollout may pause. Returns whether it was reverted.
+    pub fn try_revert(&mut self) -> bool {
+        self.fixture.fail_rollout(ID)
     }
 }

@@ -323,6 +323,9 @@ fn undoing_a_change_restores_the_value_but_never_widens_access() {
             row.set(&mut cluster, way, new);
             if !is_revert {
                 cluster.edit(AgentEdit::Rollback(None));
+            } else if row.key == "publish" && new == &row.values[1] {
+                // A revert must not open the port again, and would keep it closed for the healthy replicas. So the rollout pauses.
+                assert!(!cluster.try_revert());
             } else if reverts(&cluster.spec()) {
                 cluster.fail_rollout();
             } else {

@@ -98,7 +98,10 @@ function changeList(migrations, { changes }) {
 /** @param {{ from: string, to: string, port: number | null, problem: string | null }[]} links */
 function linkList(links) {
   const items = links.map(({ from, to, port, problem }) => {
-    const text = [`${from} connects to ${to}${port ? ` on port ${port}` : ""}. `, problem && h("span.muted", reasonText(problem))];
+    const text = [
+      `${from} connects to ${to}${port ? ` on port ${port}` : ""}. `,
+      problem && h("span.muted", reasonText(problem)),
+    ];
     return h("li", h("span.spacer", text));
   });
   return card({ title: "Links" }, h("ul.changes", { "aria-label": "Links" }, items));

@@ -2,12 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    access::fixture::{assert_rejected, deploying, updating},
-    migration_fixture::changing,
-    *,
+use crate::{
+    command::{AgentEdit, ClusterCommand, PoolCommand},
+    tests::{
+        access::fixture::{assert_rejected, deploying, updating},
+        migration_fixture::changing,
+        *,
+    },
 };
-use crate::command::{AgentEdit, ClusterCommand, PoolCommand};
 
 fn allowing_tcp(pattern: &str, first_port: u16, last_port: u16) -> Command {
     let tcp = json!({"first_port": first_port, "last_port": last_port, "allow": [{"agents": pattern}]});
@@ -114,7 +116,7 @@ fn a_link_leads_only_to_a_declared_port() {
 
 #[test]
 fn a_link_to_another_namespace_needs_the_reach_and_cannot_bypass_the_gateway() {
-    let mut bench = StateFixture::with_teams();
+    let mut bench = StateFixture::with_teams().at_version(5);
     let deploy = deploying(1, "shop-web", json!({"links": [{"agent": "bank-db"}]}));
     assert_rejected(bench.apply_in("shop", deploy.clone()), "--reach bank");
     bench.put_namespace("shop", json!({"reach": ["bank"]})).unwrap();
