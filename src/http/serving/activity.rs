@@ -152,6 +152,10 @@ impl<T> TrackedConnection<T> {
         let activity = Arc::clone(activity);
         Self { stream, activity }
     }
+
+    pub(crate) fn into_inner(self) -> T {
+        self.stream
+    }
 }
 
 impl<T: Read + Unpin> Read for TrackedConnection<T> {

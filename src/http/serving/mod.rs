@@ -1,5 +1,6 @@
 //! Accepts and serves HTTP connections: listeners, limits, idle timeouts and graceful shutdown.
 
+mod abort;
 mod activity;
 mod close_signal;
 mod first_bytes;

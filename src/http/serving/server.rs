@@ -6,7 +6,10 @@ use std::{
     io,
     net::IpAddr,
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Poll, ready},
     time::{Duration, Instant},
 };
@@ -15,7 +18,7 @@ use axum::{
     Router,
     body::Body,
     extract::Request,
-    http::{HeaderValue, StatusCode, header},
+    http::{HeaderValue, StatusCode, Version, header},
     response::{IntoResponse, Response},
 };
 use futures::StreamExt;
@@ -39,6 +42,7 @@ use tokio_util::{
 use tower::Service;
 
 use super::{
+    abort::abort,
     activity::{Activity, HeadTimer, TrackedConnection, UnderWay, Watch},
     close_signal::{CloseMode, CloseSignal, Receiver},
     first_bytes::{begins_with_http2, begins_with_tls, tell_of_tls},
@@ -290,9 +294,12 @@ where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let activity = Arc::new(Activity::default());
+    let is_http_10 = Arc::new(AtomicBool::new(false));
     let service = {
+        let is_http_10 = Arc::clone(&is_http_10);
         let (front, activity, guard) = (Arc::clone(front), Arc::clone(&activity), guard.clone());
         service_fn(move |mut request: Request<Incoming>| {
+            is_http_10.store(request.version() == Version::HTTP_10, Ordering::Relaxed);
             request.extensions_mut().insert(guard.clone());
             if let Some(from) = from {
                 request.extensions_mut().insert(PeerAddress(from));
@@ -344,30 +351,34 @@ where
         .await
     } else {
         let noted = TrackedConnection::new(TokioIo::new(stream), &activity);
-        let connection = http1::Builder::new()
+        let mut connection = http1::Builder::new()
             .timer(HeadTimer(activity))
             .header_read_timeout(front.limits.head)
             .max_buf_size(64 * 1024)
             .serve_connection(noted, service)
             .with_upgrades();
-        until_closed(
-            pin!(connection),
-            &signal,
-            http1::UpgradeableConnection::graceful_shutdown,
-        )
-        .await
+        let finish = http1::UpgradeableConnection::graceful_shutdown;
+        let ended = until_closed(Pin::new(&mut connection), &signal, finish).await;
+        if is_http_10.load(Ordering::Relaxed)
+            && !matches!(ended, Some(Ok(())))
+            && let Some(parts) = connection.into_parts()
+        {
+            // The client may have closed it already.
+            let _ = abort(parts.io.into_inner().into_inner());
+        }
+        ended
     };
-    if let Err(error) = ended {
+    if let Some(Err(error)) = ended {
         tracing::debug!(?from, %error, "an HTTP connection failed");
     }
 }
 
-/// Serves a connection until it ends or is cut off; `finish` lets it end after the requests under way.
+/// Serves a connection until it ends, or returns `None` if it is cut off. `finish` lets it end after the requests under way.
 async fn until_closed<C>(
     mut connection: Pin<&mut C>,
     signal: &CloseSignal,
     finish: fn(Pin<&mut C>),
-) -> hyper::Result<()>
+) -> Option<hyper::Result<()>>
 where
     C: Future<Output = hyper::Result<()>>,
 {
@@ -375,11 +386,11 @@ where
     // This is polled with every step of every request, so it looks at one word and the connection.
     let ended = poll_fn(|context| {
         match receiver.receive(signal, context) {
-            Some(CloseMode::Cut) => return Poll::Ready(Ok(())),
+            Some(CloseMode::Cut) => return Poll::Ready(None),
             Some(CloseMode::Finish) => finish(connection.as_mut()),
             None => {}
         }
-        connection.as_mut().poll(context)
+        connection.as_mut().poll(context).map(Some)
     });
     ended.await
 }

@@ -46,6 +46,13 @@ async fn start(limits: Limits) -> Running {
         let pieces = stream::repeat_with(|| Ok::<_, Infallible>(vec![b'x'; 1 << 16]));
         lasts(Body::from_stream(pieces))
     };
+    let broken = async || {
+        let failure = stream::once(async {
+            sleep(Duration::from_millis(50)).await;
+            Err(io::Error::other("withheld"))
+        });
+        Body::from_stream(stream::iter([Ok("first")]).chain(failure))
+    };
     let hanging = async || stream::pending::<()>().collect::<Vec<_>>().await;
     // The proxy may release the body before or after the response is sent.
     let early = async |request: Request| {
@@ -63,6 +70,7 @@ async fn start(limits: Limits) -> Running {
         .route("/unchanged", get(async || StatusCode::NOT_MODIFIED))
         .route("/early", post(early))
         .route("/lasting", get(lasting))
+        .route("/broken", get(broken))
         .route("/flood", get(flood))
         .route("/hanging", get(async move || drop(hanging().await)));
     let shutdown = CancellationToken::new();
@@ -95,6 +103,18 @@ fn short() -> Limits {
         idle: Duration::from_millis(300),
         drain: Duration::from_millis(300),
         ..Limits::default()
+    }
+}
+
+#[tokio::test]
+async fn an_incomplete_response_to_http_1_0_ends_with_a_reset() {
+    let running = start(Limits::default()).await;
+    for (path, end) in [("/", Ok(())), ("/broken", Err(io::ErrorKind::ConnectionReset))] {
+        let mut stream = TcpStream::connect(running.address).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\nHost: x\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let read = stream.read_to_end(&mut Vec::new()).await;
+        assert_eq!(read.map(drop).map_err(|error| error.kind()), end);
     }
 }
 
