@@ -168,3 +168,22 @@ fn the_digest_covers_what_is_appended_meanwhile() {
     });
     assert_eq!(blob.unwrap(), digest::of(&b"one, two"[..]).unwrap());
 }
+
+#[test]
+fn a_name_that_begins_like_compressed_data_is_only_a_name() {
+    use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+    for name in [&b"\x1f\x8b.bin"[..], b"\x28\xb5\x2f\xfd"].map(OsStr::from_bytes) {
+        let (dir, mut packer) = (tempfile::tempdir().unwrap(), Packer::new(Vec::new(), 100));
+        packer
+            .file(name.as_ref(), Attributes::of_bundle(false), 2, &b"hi"[..])
+            .unwrap();
+        let to = dir.path().join("out");
+        unpack(
+            &packer.finish().unwrap()[..],
+            &to,
+            Kind::StateDirectory { owner: None },
+        )
+        .unwrap();
+        assert_eq!(fs::read(to.join(name)).unwrap(), b"hi");
+    }
+}

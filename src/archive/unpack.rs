@@ -6,7 +6,7 @@ use std::{
     cell::Cell,
     collections::BTreeMap,
     fs::{self, DirBuilder, File, Permissions},
-    io::{self, BufRead, BufReader, Read},
+    io::{self, BufReader, Read},
     os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt, lchown, symlink},
     path::{Component, Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -111,9 +111,15 @@ pub fn visit(
     Ok(())
 }
 
-fn decompress<'a>(from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut from = BufReader::with_capacity(128 << 10, from);
-    Ok(match from.fill_buf()? {
+fn decompress<'a>(mut from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut start = Vec::new();
+    from.by_ref()
+        .take(size_of::<Header>() as u64)
+        .read_to_end(&mut start)?;
+    let from = BufReader::with_capacity(128 << 10, io::Cursor::new(start.clone()).chain(from));
+    Ok(match start[..] {
+        // An archive begins with the name of a file, which may begin with any bytes.
+        _ if is_tar_header(&start) => Box::new(from),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => {
             let mut decoder = zstd::Decoder::with_buffer(from)?;
             decoder.window_log_max(MAX_WINDOW_LOG)?;
@@ -122,6 +128,16 @@ fn decompress<'a>(from: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
         [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(from)),
         _ => Box::new(from),
     })
+}
+
+fn is_tar_header(bytes: &[u8]) -> bool {
+    if bytes.len() != size_of::<Header>() {
+        return false;
+    }
+    let stored = Header::from_byte_slice(bytes);
+    let mut computed = stored.clone();
+    computed.set_cksum();
+    stored.cksum().ok() == computed.cksum().ok()
 }
 
 /// A reader that fails after a number of bytes, which its owner can reset.
