@@ -70,3 +70,10 @@ fn a_directory_is_polled_without_inotify_watches() {
     require_root();
     run("test_detection.Polling");
 }
+
+#[test]
+#[ignore = "make test-system: needs root"]
+fn full_managers_stop_no_other_save() {
+    require_root();
+    run("test_room");
+}

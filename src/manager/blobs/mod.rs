@@ -31,6 +31,7 @@ mod parts;
 mod ranges;
 mod reconcile;
 mod removal;
+mod room;
 mod running_digest;
 mod scrub;
 mod space;
@@ -51,13 +52,13 @@ use std::{
 use bytes::Bytes;
 use tokio::{fs::File, sync::Semaphore};
 
-pub(crate) use self::ranges::Retained;
 use self::{
     checksum::Checksum,
     removal::RemovalChecks,
     running_digest::RunningDigests,
     store::{Store, blocking},
 };
+pub(crate) use self::{ranges::Retained, room::Reservation};
 pub use self::{
     removal::RemovalCheck,
     upload::{Upload, Uploader},
@@ -106,6 +107,8 @@ pub struct Blobs {
     /// The manager that last had a blob which was asked for.
     helpful: AtomicU64,
     missing: AtomicU64,
+    /// The disk space that is promised to saves in progress.
+    reserved: AtomicU64,
     /// Whether nobody had any of the blobs that it last asked for.
     stuck: AtomicBool,
     /// The states whose blobs are being read: for a client's snapshot, and for a scheduled backup.
@@ -129,6 +132,7 @@ impl Blobs {
             fetches: Semaphore::new(fetch::AT_ONCE),
             helpful: AtomicU64::new(0),
             missing: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
             stuck: AtomicBool::new(false),
             spared: Mutex::default(),
             removal_checks: RemovalChecks::default(),
@@ -137,6 +141,7 @@ impl Blobs {
         });
         blobs.answer_peers();
         blobs.answer_pushes();
+        blobs.answer_room_requests();
         blobs.answer_removal_checks();
         Ok(blobs)
     }

@@ -27,9 +27,18 @@ const HISTORY_STEP: u64 = 64 << 20;
 impl Blobs {
     /// Whether this manager's disk can take `bytes` from a client, and still has room for other writes and two snapshots.
     pub fn has_disk_space(&self, bytes: u64) -> bool {
-        let needed = bytes + 2 * self.consensus.state().bytes();
+        self.lacking_disk_space(bytes) == 0
+    }
+
+    /// The bytes that would have to be freed for [`Self::has_disk_space`].
+    pub(super) fn lacking_disk_space(&self, bytes: u64) -> u64 {
+        let needed = bytes.saturating_add(2 * self.consensus.state().bytes());
         let disk = self.consensus.vitals().disk;
-        disk.is_none_or(|disk| disk.free >= needed + HEADROOM.min(disk.size / 4))
+        disk.map_or(0, |disk| {
+            needed
+                .saturating_add(HEADROOM.min(disk.size / 4))
+                .saturating_sub(disk.free)
+        })
     }
 
     /// Proposes the eviction of a batch of unused bundles, if there are any.

@@ -52,6 +52,14 @@ const TRIM_ABOVE: u64 = 75;
 /// The percentage at which a trim ends. A trim reads all histories, so it leaves room for many saves before the next one.
 const TRIM_TO: u64 = 65;
 
+/// How urgently room is needed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Short,
+    /// A write would be rejected. From version 5, the earlier saves of the default `keep` give way too.
+    Overdrawn,
+}
+
 impl State {
     /// Completes a spec that omits `checkpoint.keep`. Before version 4, the result is what older managers decode.
     pub(crate) fn with_retention(
@@ -171,12 +179,14 @@ impl State {
     }
 
     /// The versions of the saves that only the history retains, oldest first.
-    fn spare_saves(&self, replica: ReplicaId) -> Vec<Revision> {
+    fn spare_saves(&self, replica: ReplicaId, need: Need) -> Vec<Revision> {
         let all = self.checkpoints(replica);
         if all.len() < 2 || !self.has_history(replica) {
             return Vec::new();
         }
-        let required = self.required(replica, all, 0);
+        let keep = self.retention(replica).keep;
+        let is_yielding = need == Need::Overdrawn && self.is_v5() && keep == CheckpointPolicy::default().keep;
+        let required = self.required(replica, all, if is_yielding { keep as usize - 1 } else { 0 });
         let earlier = all[..all.len() - 1].iter().filter(|one| one.incremental);
         earlier
             .map(|one| one.version)
@@ -185,8 +195,8 @@ impl State {
     }
 
     /// The bytes that giving up a replica's history would free.
-    fn history_bytes(&self, replica: ReplicaId) -> u64 {
-        let spare = self.spare_saves(replica);
+    fn history_bytes(&self, replica: ReplicaId, need: Need) -> u64 {
+        let spare = self.spare_saves(replica, need);
         let Some(saves) = self.saves.get(&replica).filter(|_| !spare.is_empty()) else {
             return 0;
         };
@@ -214,18 +224,33 @@ impl State {
     pub(crate) fn spare_history(&self, name: &str) -> u64 {
         let (own, all) = (self.own_blob_quota(name), self.saves.keys());
         all.filter(|replica| self.own_blob_quota(self.agent_name(**replica)) == own)
-            .map(|replica| self.history_bytes(*replica))
+            .map(|replica| self.history_bytes(*replica, Need::Overdrawn))
+            .sum()
+    }
+
+    /// The bytes that giving up all histories would free.
+    pub fn all_history_bytes(&self) -> u64 {
+        self.saves
+            .keys()
+            .map(|one| self.history_bytes(*one, Need::Short))
             .sum()
     }
 
     /// Whether any replica has a history to give up.
     pub fn has_spare_history(&self) -> bool {
-        self.saves.keys().any(|replica| self.history_bytes(*replica) > 0)
+        self.saves
+            .keys()
+            .any(|replica| self.history_bytes(*replica, Need::Short) > 0)
     }
 
     /// Whether `total` bytes of blobs are within the cluster's quota, if necessary without unused bundles and the history.
     pub(super) fn fits_without_history(&self, total: u64, quota: u64) -> bool {
-        let spare = || self.saves.keys().map(|one| self.history_bytes(*one)).sum::<u64>();
+        let spare = || {
+            self.saves
+                .keys()
+                .map(|one| self.history_bytes(*one, Need::Overdrawn))
+                .sum::<u64>()
+        };
         self.fits_quota(total, quota) || self.fits_quota(total.saturating_sub(spare()), quota)
     }
 
@@ -263,30 +288,39 @@ impl State {
     /// Whether a quota is short, and a history can make room in it. Keys, configs and checkpoints are admitted in place of a history,
     /// but do not give it up themselves.
     pub fn must_trim_history(&self, quota: u64) -> bool {
-        self.short_of_room(quota)
-            .any(|replica| self.history_bytes(replica) > 0)
+        self.short_of_room(quota).any(|replica| {
+            let need = if self.exceeds(replica, quota, 100) {
+                Need::Overdrawn
+            } else {
+                Need::Short
+            };
+            self.history_bytes(replica, need) > 0
+        })
     }
 
     /// Gives up history until no quota is short, or none is left.
     pub(crate) fn trim_history(&mut self, quota: u64) {
         let short = BTreeSet::from_iter(self.short_of_room(quota));
-        self.give_up_history(&|state, replica| {
-            short.contains(&replica) && state.exceeds(replica, quota, TRIM_TO)
-        });
+        let steps = [(Need::Short, TRIM_TO), (Need::Overdrawn, 100)];
+        for (need, percent) in steps.into_iter().take(1 + usize::from(self.is_v5())) {
+            self.give_up_history(need, &|state, replica| {
+                short.contains(&replica) && state.exceeds(replica, quota, percent)
+            });
+        }
     }
 
     /// Drops the oldest saves of the largest histories, each while `must_shrink` holds for its replica.
-    pub(super) fn give_up_history(&mut self, must_shrink: &dyn Fn(&Self, ReplicaId) -> bool) {
+    pub(super) fn give_up_history(&mut self, need: Need, must_shrink: &dyn Fn(&Self, ReplicaId) -> bool) {
         let mut order = Vec::new();
         for &replica in self.saves.keys() {
-            if !self.spare_saves(replica).is_empty() && must_shrink(self, replica) {
+            if !self.spare_saves(replica, need).is_empty() && must_shrink(self, replica) {
                 let has_quota = self.own_blob_quota(self.agent_name(replica)).is_some();
-                order.push((has_quota, Reverse(self.history_bytes(replica)), replica));
+                order.push((has_quota, Reverse(self.history_bytes(replica, need)), replica));
             }
         }
         order.sort_unstable();
         for (_, Reverse(bytes), replica) in order {
-            let mut spare = self.spare_saves(replica);
+            let mut spare = self.spare_saves(replica, need);
             while bytes > 0 && !spare.is_empty() && must_shrink(self, replica) {
                 // Each step recounts the replica's data, so it drops a quarter of the saves.
                 let dropped = Vec::from_iter(spare.drain(..spare.len().div_ceil(4)));

@@ -11,7 +11,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::history::is_same_minute;
+use super::history::{Need, is_same_minute};
 use crate::{
     Decision, Index, State,
     command::{NewSave, Outcome, Rejection, SaveCommand, SaveOutcome, Stored},
@@ -84,7 +84,7 @@ impl State {
             SaveCommand::TrimHistory { bytes, quota } => {
                 let target = self.blob_bytes().saturating_sub(*bytes);
                 self.trim_history(*quota);
-                self.give_up_history(&|state, _| state.blob_bytes() > target);
+                self.give_up_history(Need::Short, &|state, _| state.blob_bytes() > target);
                 Ok(Outcome::Done)
             }
             SaveCommand::Put { batch, saves } => self.put_saves(*batch, saves),

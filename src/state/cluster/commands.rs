@@ -177,7 +177,7 @@ impl State {
     }
 
     /// Whether the rules of cluster version 4 apply. Only for replay, like [`Self::is_v2`].
-    pub(crate) fn is_v4(&self) -> bool {
+    pub fn is_v4(&self) -> bool {
         self.cluster_version >= 4
     }
 

@@ -1,4 +1,4 @@
-//! Moves sessions to other managers: some after a manager has returned or joined, and all before this manager stops.
+//! Moves sessions to other managers: some after a manager has returned or joined, and all if this manager stops or cannot store saves.
 //!
 //! A manager that has clearly more than its share of sessions redirects some runners to the manager with the fewest. The target
 //! has just confirmed that it is serving, and a runner moves only if it can reach the target. Sessions with streams are not moved.
@@ -9,12 +9,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    model::save::MAX_SEGMENT_BYTES,
     peers::{ConnectionKind, PeerRequest, Peers, QuestionId},
     session::Core,
 };
 
 /// Between two looks.
 const PERIOD: Duration = Duration::from_secs(15);
+
+/// The time between two checks of this manager's room.
+const ROOM_PERIOD: Duration = Duration::from_secs(1);
 
 /// Sessions that are sent away at a time. Each costs a handshake and an entry.
 const AT_ONCE: usize = 50;
@@ -54,12 +58,42 @@ pub(in crate::session) async fn run(core: Arc<Core>, peers: Peers) {
                 .map_err(|error| error.to_string())
         },
     );
+    tokio::join!(spread(&core, &peers), leave_while_full(&core, &peers));
+}
+
+/// Sends all runners to managers that can store their saves, while this one cannot.
+async fn leave_while_full(core: &Core, peers: &Peers) {
+    loop {
+        sleep(ROOM_PERIOD).await;
+        if core.blobs.accepts_saves() || core.roster.count() == 0 {
+            continue;
+        }
+        let mut others = core.blobs.shortfalls(0).await;
+        others.retain(|_, lacking| *lacking == 0);
+        let others = peers
+            .ask_each(others.into_keys(), &SessionCountRequest, ANSWER)
+            .await
+            .answered;
+        for address in others.keys().filter_map(|id| core.blobs.session_address(*id)) {
+            core.roster.send_to(
+                &address,
+                core.roster.count().div_ceil(others.len()).min(AT_ONCE),
+                true,
+            );
+        }
+    }
+}
+
+async fn spread(core: &Core, peers: &Peers) {
     loop {
         sleep(PERIOD).await;
         if core.roster.count() < FEW {
             continue;
         }
-        let others = peers.ask_others(&SessionCountRequest, ANSWER).await.answered;
+        // A manager without room for a large save would send the runner back.
+        let shortfalls = core.blobs.shortfalls(MAX_SEGMENT_BYTES.into()).await;
+        let mut others = peers.ask_others(&SessionCountRequest, ANSWER).await.answered;
+        others.retain(|id, _| shortfalls.get(id).is_none_or(|lacking| *lacking == 0));
         let counts = Vec::from_iter(others.values().copied());
         let emptiest = others.iter().min_by_key(|(_, count)| **count);
         if let Some(member) = emptiest.and_then(|(id, _)| peers.others().remove(id)) {

@@ -4,13 +4,16 @@ use std::{collections::BTreeSet, mem, time::Duration};
 
 use tokio::{task::JoinSet, time::Instant};
 
-use super::calls::{CallResult, commit, failed, following, read_argument, receive, refused, replica_of, say};
+use super::{
+    calls::{CallResult, commit, failed, following, read_argument, receive, refused, replica_of, say},
+    room,
+};
 use crate::{
     blobs::Uploader,
-    command::{CheckpointCommand, Command, Stored, Writer},
+    command::{CheckpointCommand, Command, SaveCommand, Stored, Writer},
     model::{
         Blob, CallResponse, MAX_CHUNK_BYTES, MAX_CHUNK_LIST_BYTES, MAX_CHUNKS, MAX_STATE_DIR_BYTES,
-        ReplicaId, Revision,
+        ReplicaId, Revision, save::MAX_SEGMENT_BYTES,
     },
     session::{Core, access::proposer::RunnerProposer},
     task::SpawnBoxed,
@@ -91,7 +94,20 @@ pub(super) async fn stage(
     state
         .room_for_save(replica, bytes, shrinks, quota)
         .map_err(refused)?;
+    let has_leftovers = state.is_v4() && !state.staged_chunks(replica).is_empty();
     drop(state);
+    // Deleting files is the way out of a full disk, so a small save that shrinks the directory may use the headroom.
+    let needed = if shrinks && bytes <= MAX_SEGMENT_BYTES.into() {
+        0
+    } else {
+        bytes
+    };
+    let reserved = room::reserve(core, author.container, needed).await;
+    if has_leftovers && matches!(reserved, Err(CallResponse::Quota(_))) {
+        let unstage = SaveCommand::Unstage { replica, writer };
+        author.propose(unstage.into()).await.map_err(failed)?;
+    }
+    let mut reserved = reserved?;
     say(stream, &CallResponse::MissingChunks(bitmap)).await?;
 
     let (mut stored, mut staged_at) = (Vec::new(), Instant::now());
@@ -105,6 +121,7 @@ pub(super) async fn stage(
         // The runner sends each chunk from its start, whatever an earlier attempt has left here.
         upload.restart();
         receive(stream, &mut upload).await?;
+        reserved.release(chunk.weight());
         let blobs = core.blobs.clone();
         storing.spawn_boxed(async move { blobs.store(upload).await });
         // Staging waits for all received chunks, so that none is left to be collected on a slow link.

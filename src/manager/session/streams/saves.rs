@@ -222,7 +222,9 @@ async fn put_staged(
         .staged_chunks(*replica)
         .iter()
         .any(|chunk| !offered.contains(chunk));
-    if has_leftovers && state.room_for_save(*replica, bytes, shrinks, quota).is_err() {
+    let fits =
+        || state.room_for_save(*replica, bytes, shrinks, quota).is_ok() && core.blobs.has_disk_space(bytes);
+    if has_leftovers && !fits() {
         let unstage = SaveCommand::Unstage {
             replica: *replica,
             writer: *writer,

@@ -337,3 +337,23 @@ fn the_commands_keep_their_encoding() {
     ];
     crate::model::golden::stays("tests/golden/history.txt", commands);
 }
+
+#[test]
+fn earlier_saves_of_the_default_retention_give_way_from_version_5() {
+    let default = json!({"directory": true});
+    let chosen = json!({"directory": true, "keep": 4, "history": true});
+    for (version, checkpoint, left) in [(4, &default, 3), (5, &default, 1), (5, &chosen, 4)] {
+        let mut bench = StateFixture::with_room(1).at_version(version);
+        bench.running_in(&[1], 1, 0, json!({"checkpoint": checkpoint}));
+        (0..6).for_each(|_| _ = save_after(&mut bench, 90));
+        let mut trim = |quota| {
+            bench
+                .apply(SaveCommand::TrimHistory { bytes: 0, quota }.into())
+                .unwrap();
+            kept(&bench).len()
+        };
+        // This quota is short, but not exceeded.
+        assert!(trim(4 * WEIGHT + 200) >= 3);
+        assert_eq!(trim(WEIGHT), left);
+    }
+}

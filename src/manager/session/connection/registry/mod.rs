@@ -11,7 +11,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -66,6 +66,8 @@ pub(in crate::session) struct Handle {
     seen: Mutex<Option<LastState>>,
     /// The manager that its runner is to be told of.
     preferred: Mutex<Option<String>>,
+    /// When its runner was first sent away, because a save did not fit here.
+    lacked_room: OnceLock<Instant>,
     /// Its second connection.
     pub streams: Slot,
 }
@@ -117,6 +119,7 @@ impl Handle {
             replaced: AtomicBool::new(false),
             seen: Mutex::new(None),
             preferred: Mutex::default(),
+            lacked_room: OnceLock::new(),
             streams: Slot::default(),
         }
     }
@@ -178,6 +181,11 @@ impl Handle {
     /// Whether what the state says of the container may have changed since the last call.
     pub(super) fn take_changed(&self) -> bool {
         self.changed.swap(false, Ordering::SeqCst)
+    }
+
+    fn prefer(&self, manager: &str) {
+        *self.preferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager.to_owned());
+        self.wake.notify_one();
     }
 
     /// The manager that the runner is to be told of now.
@@ -284,9 +292,16 @@ impl SessionRegistry {
         let sessions = self.with(|sessions| sessions.clone());
         let free = sessions.values().filter(|one| is_drain || !one.streams.is_used());
         for handle in free.choose_multiple(&mut rand::rng(), count) {
-            *handle.preferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(manager.to_owned());
-            handle.wake.notify_one();
+            handle.prefer(manager);
         }
+    }
+
+    /// Redirects a runner to a manager with room for its save. Returns the time since its session was first redirected for that.
+    pub(in crate::session) fn redirect_for_room(&self, container: ContainerId, manager: &str) -> Duration {
+        self.session(container).map_or(Duration::ZERO, |handle| {
+            handle.prefer(manager);
+            handle.lacked_room.get_or_init(Instant::now).elapsed()
+        })
     }
 
     /// The session of a container, if it is open here.

@@ -1,0 +1,77 @@
+"""Saves while the managers' disks are short of space. The disks are mounted in a namespace of the test's own."""
+
+import ctypes
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+from harness import until
+
+from .save_case import SaveTest
+
+CLONE_NEWNS = 0x20000
+MIB = 1 << 20
+
+
+class SmallDisks(SaveTest):
+    @classmethod
+    def setUpClass(cls) -> None:
+        assert ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0, "cannot create a mount namespace; these tests need root"
+        subprocess.run(["mount", "--make-rslave", "/"], check=True)
+        super().setUpClass()
+        for number in (1, 2, 3):
+            disk, copy = cls.disk(number), cls.cluster.home / f"copy-{number}"
+            cls.cluster.kill(disk.name)
+            shutil.copytree(disk, copy)
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=160m,mode=700", "tmpfs", disk], check=True)
+            cls.addClassCleanup(subprocess.run, ["umount", "--lazy", disk], check=True)
+            shutil.copytree(copy, disk, dirs_exist_ok=True)
+            cls.cluster.start(disk.name)
+        cls.cluster.leader()
+
+    @classmethod
+    def disk(cls, manager: int) -> Path:
+        return cls.cluster.directory / f"manager-{manager}"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.deploy("sleep", "infinity")
+
+    def inside(self, script: str) -> None:
+        self.cluster.cli("agent", "exec", self.agent, "--", "sh", "-ec", f'cd "$QUORATE_STATE_DIR"; {script}')
+
+    def assert_saved(self, script: str, name: str) -> None:
+        began = time.time() * 1000
+        self.inside(script)
+        self.save_after(began)
+        self.until(f"{name} is saved", lambda: name in self.cluster.cli("agent", "files", self.agent))
+
+    def fill(self, manager: int, left: int) -> None:
+        filler = self.disk(manager) / "filler"
+        self.addCleanup(filler.unlink)
+        with filler.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(filler).free - left)
+
+    def manager_of_runner(self) -> int:
+        return until("it is connected", lambda: self.client.api("GET", f"containers/{self.machine.name}").get("manager"))
+
+    def test_a_save_that_does_not_fit_takes_no_room(self) -> None:
+        before = shutil.disk_usage(self.disk(1)).free
+        self.inside('head -c 170M /dev/urandom >"$QUORATE_WORK_DIR/film"; mv "$QUORATE_WORK_DIR/film" .')
+        why = self.until("the save fails", lambda: self.replica().get("save_failure"))
+        self.assertIn("do not fit on the managers' disks", why)
+        self.assertIn('"film"', why)
+        self.assertGreater(shutil.disk_usage(self.disk(1)).free, before - 8 * MIB)
+        self.assert_saved("rm film; echo >small", "small")
+
+    def test_a_runner_leaves_a_full_manager(self) -> None:
+        full = self.manager_of_runner()
+        self.fill(full, 12 * MIB)
+        self.until("the runner has moved", lambda: self.manager_of_runner() != full)
+        self.assert_saved("echo >small", "small")
+
+    def test_a_large_save_goes_to_the_managers_with_room(self) -> None:
+        self.fill(self.manager_of_runner(), 45 * MIB)
+        self.assert_saved("head -c 20M /dev/urandom >$QUORATE_WORK_DIR/new; mv $QUORATE_WORK_DIR/new large", "large")
