@@ -1,5 +1,7 @@
 //! Finds the files that may have changed: [`watch`] collects inotify's events, and [`usage`] finds the writes that raise none.
 
+pub(crate) mod file_system;
+pub(crate) mod threads;
 pub(crate) mod usage;
 pub(crate) mod watch;
 

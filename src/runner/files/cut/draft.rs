@@ -1,23 +1,19 @@
 //! The next save of a directory while it is being read: the changed entries, and a copy of their new blocks.
 //!
-//! The program continues after a cut, so the blocks cannot be read from its files later.
+//! The program continues after a cut, so the blocks are kept in a [`Spool`].
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, hash_map},
-    fs::{self, File},
     io, mem,
-    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use super::spool::{Origin, Spool};
 use crate::{
     model::save::MAX_BATCHED_BYTES,
     save_format::{BlockId, Entry, HOLE, Layout, Template, Tree, block_id},
 };
-
-/// A delta up to this size stays in memory, so it can be saved even if the disk is full.
-const MEMORY_BYTES: usize = 4 << 20;
 
 /// A tree, and how it differs from the latest save.
 pub(crate) struct Draft {
@@ -61,11 +57,28 @@ impl Draft {
         !self.saved_entries.is_empty()
     }
 
+    /// The paths whose entries differ from the latest save.
+    pub(crate) fn changed(&self) -> impl Iterator<Item = &Arc<Path>> {
+        self.saved_entries.keys()
+    }
+
+    /// An entry of the latest save.
+    pub(crate) fn saved(&self, path: &Path) -> Option<&Entry> {
+        self.saved_entries
+            .get(path)
+            .map_or_else(|| self.tree.get(path), Option::as_ref)
+    }
+
     /// Returns a block's id, and copies the block unless it is known. `previous` is the draft's block at the same position.
-    pub(crate) fn add_block(&mut self, block: &[u8], previous: Option<&BlockId>) -> io::Result<BlockId> {
+    pub(super) fn add_block(
+        &mut self,
+        block: &[u8],
+        previous: Option<&BlockId>,
+        origin: &Origin<'_>,
+    ) -> io::Result<BlockId> {
         let id = block_id(block);
         if Some(&id) != previous && id != HOLE && !self.saved_blocks.contains_key(&id) {
-            self.spool.add(id, block, &self.spool_path)?;
+            self.spool.add(id, block, Some(origin), &self.spool_path)?;
         }
         Ok(id)
     }
@@ -101,8 +114,8 @@ impl Draft {
         let withheld = self.withheld.get_or_insert_default();
         self.ends_withholding = false;
         for id in self.tree.entries().flat_map(|(_, entry)| entry.blocks()) {
-            if let Some((_, size)) = spool.places.get(id) {
-                let mut block = vec![0; *size];
+            if let Some(size) = spool.size_of(id) {
+                let mut block = vec![0; size];
                 spool.read(id, &mut block)?;
                 withheld.insert(*id, block);
             }
@@ -114,7 +127,7 @@ impl Draft {
     pub(crate) fn take_delta(&mut self) -> io::Result<Delta> {
         let mut spool = mem::take(&mut self.spool);
         for (id, block) in self.withheld.iter().flatten() {
-            spool.add(*id, block, &self.spool_path)?;
+            spool.add(*id, block, None, &self.spool_path)?;
         }
         self.ends_withholding = true;
         let changes: BTreeMap<&Arc<Path>, Option<&Entry>> = match self.withheld {
@@ -133,8 +146,8 @@ impl Draft {
             .filter_map(|path| self.tree.get(path))
             .flat_map(Entry::blocks)
         {
-            if let Some((_, size)) = spool.places.get(id).filter(|_| added.insert(id)) {
-                layout.add_block(*id, *size);
+            if let Some(size) = spool.size_of(id).filter(|_| added.insert(id)) {
+                layout.add_block(*id, size);
             }
         }
         layout.end_segment_over(MAX_BATCHED_BYTES as usize);
@@ -200,57 +213,5 @@ impl Delta {
     /// The bytes of one segment. Blocks.
     pub(crate) fn segment(&self, at: usize) -> io::Result<Vec<u8>> {
         self.segments[at].fill(|id, block| self.spool.read(id, block))
-    }
-}
-
-/// Copies of blocks: the first `written` bytes in a file, and the rest in memory.
-#[derive(Default)]
-struct Spool {
-    places: HashMap<BlockId, (u64, usize)>,
-    file: Option<File>,
-    written: u64,
-    buffer: Vec<u8>,
-}
-
-impl Spool {
-    fn add(&mut self, id: BlockId, block: &[u8], path: &Path) -> io::Result<()> {
-        if self.places.contains_key(&id) {
-            return Ok(());
-        }
-        if self.buffer.len() + block.len() > MEMORY_BYTES {
-            let file = match &self.file {
-                Some(file) => file,
-                None => {
-                    let file = File::options()
-                        .read(true)
-                        .write(true)
-                        .create_new(true)
-                        .mode(0o600)
-                        .open(path)?;
-                    fs::remove_file(path)?;
-                    self.file.insert(file)
-                }
-            };
-            file.write_all_at(&self.buffer, self.written)?;
-            self.written += self.buffer.len() as u64;
-            self.buffer.clear();
-        }
-        self.places
-            .insert(id, (self.written + self.buffer.len() as u64, block.len()));
-        self.buffer.extend_from_slice(block);
-        Ok(())
-    }
-
-    fn read(&self, id: &BlockId, block: &mut [u8]) -> io::Result<()> {
-        let (at, size) = *self.places.get(id).ok_or(io::ErrorKind::NotFound)?;
-        let Some(file) = self.file.as_ref().filter(|_| at < self.written) else {
-            block.copy_from_slice(&self.buffer[(at - self.written) as usize..][..size]);
-            return Ok(());
-        };
-        file.read_exact_at(block, at)?;
-        // The managers would store a damaged block on all of their disks.
-        (block_id(block) == *id)
-            .then_some(())
-            .ok_or_else(|| io::Error::other("the local disk has damaged a block"))
     }
 }

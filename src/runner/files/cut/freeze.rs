@@ -1,6 +1,7 @@
 //! Stops an agent's processes while its state directory is copied. The shim keeps running, so it can still kill them.
 //!
-//! Parents stop before their children and continue after them, so a shell never sees one of its jobs as stopped.
+//! Parents stop before their children and continue after them, so a shell never sees one of its jobs as stopped. A process that
+//! the program has stopped gets neither signal.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +16,10 @@ use nix::{
     unistd::Pid,
 };
 
-use crate::process::stray::visit_descendants;
+use crate::{
+    files::changes::threads::{thread_state, threads},
+    process::stray::visit_descendants,
+};
 
 /// How long the processes may take to finish their system calls.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
@@ -35,13 +39,15 @@ impl Frozen {
         loop {
             let (mut is_quiet, progress) = (true, signalled.len() + stopped.len());
             let mut visit = |pid| {
-                if signalled.contains(&pid) && has_stopped(pid) {
+                // This comes first, so that the program's own signal is seen either as pending or by its effect.
+                let is_stopping = !signalled.contains(&pid) && has_pending_stop(pid);
+                if has_stopped(pid) {
                     // One more pass follows each process that stops, because it may have started another.
                     is_quiet &= !stopped.insert(pid);
                     return;
                 }
                 is_quiet = false;
-                if parent(pid).is_none_or(|parent| stopped.contains(&parent)) {
+                if !is_stopping && parent(pid).is_none_or(|parent| stopped.contains(&parent)) {
                     frozen.0.extend(signalled.insert(pid).then_some(pid));
                     // It may have exited.
                     let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
@@ -71,6 +77,10 @@ impl Frozen {
         visit_descendants(Path::new("/proc"), shim, |pid| {
             frozen.0.extend(has_stopped(pid).then_some(pid));
         });
+        // A pause begins and ends with the shim's own children. If those run, the program has stopped the others.
+        if !frozen.0.iter().any(|pid| parent(*pid) == Some(shim)) {
+            frozen.0.clear();
+        }
     }
 }
 
@@ -97,16 +107,17 @@ fn parent(pid: i32) -> Option<i32> {
 
 /// Whether all threads of a process are stopped or have exited.
 fn has_stopped(pid: i32) -> bool {
-    let threads = fs::read_dir(format!("/proc/{pid}/task"));
-    threads.into_iter().flatten().flatten().all(|thread| {
-        let stat = fs::read(thread.path().join("stat")).unwrap_or_default();
-        // The state follows the program's name, which is in parentheses and may contain any byte.
-        let state = stat
-            .rsplit(|byte| *byte == b')')
-            .next()
-            .and_then(|rest| rest.get(1));
-        state.is_none_or(|state| b"TtZX".contains(state))
-    })
+    threads(format!("/proc/{pid}").as_ref())
+        .all(|thread| thread_state(&thread).is_none_or(|state| b"TtZX".contains(&state)))
+}
+
+/// Whether a process has been sent SIGSTOP, and has not acted on it yet.
+fn has_pending_stop(pid: i32) -> bool {
+    let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask >> (Signal::SIGSTOP as u32 - 1) & 1 == 1)
 }
 
 #[cfg(test)]
@@ -145,6 +156,23 @@ mod tests {
         kill(Pid::from_raw(-pid), Signal::SIGKILL).unwrap();
         shim.wait().unwrap();
         assert_eq!([has_started, stood_still, continued], [true; 3]);
+    }
+
+    #[test]
+    fn a_child_that_the_program_has_stopped_stays_stopped() {
+        let program = "import os, signal, sys\nchild = os.fork() or os.execvp('sleep', ['sleep', '60'])\n\
+            os.kill(child, signal.SIGSTOP)\nos.waitpid(child, os.WUNTRACED)\nprint(flush=True)\nsys.stdin.read()\n\
+            print(os.waitpid(child, os.WCONTINUED | os.WNOHANG)[0])\nos.kill(child, signal.SIGKILL)";
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", "python3 -c \"$0\"; true", program])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut shim = command.spawn().unwrap();
+        shim.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        drop(Frozen::new(&[shim.id().cast_signed()]).unwrap());
+        Frozen::thaw(shim.id().cast_signed());
+        assert_eq!(shim.wait_with_output().unwrap().stdout, b"0\n");
     }
 
     #[test]

@@ -27,6 +27,7 @@ pub(crate) struct Survey {
     totals: Totals,
     /// Whether it has more than a state directory.
     has_places: bool,
+    has_hard_links: bool,
     largest: Vec<(Reverse<u64>, PathBuf)>,
     /// The directory with the most entries of its own, and their number.
     fullest: (usize, PathBuf),
@@ -66,6 +67,7 @@ impl Survey {
             match kind {
                 FileType::Symlink => self.totals.names += stat.st_size as usize,
                 FileType::RegularFile => {
+                    self.has_hard_links |= stat.st_nlink > 1;
                     self.totals.bytes = self.totals.bytes.saturating_add(stat.st_size as u64);
                     self.largest.push((Reverse(stat.st_size as u64), path));
                     self.largest.sort_unstable();
@@ -89,7 +91,15 @@ impl Survey {
     /// The limit that the directory exceeds, and the way out.
     pub(crate) fn excess(&self) -> Option<String> {
         let problem = if self.totals.bytes > MAX_SAVE_BYTES {
-            format!("the files exceed the limit of 10 GiB; {}", self.largest_files())
+            let links = if self.has_hard_links {
+                ", where each name of a hard link counts"
+            } else {
+                ""
+            };
+            format!(
+                "the files exceed the limit of 10 GiB{links}; {}",
+                self.largest_files()
+            )
         } else {
             let fullest = shortened(&self.fullest.1);
             format!(

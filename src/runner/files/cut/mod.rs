@@ -6,14 +6,21 @@
 //! 3. Otherwise read the newly dirty files, and repeat while that gets cheaper.
 //! 4. If the program is too busy for that, or can write without events, pause its processes and read those files once more.
 //!
+//! [`inspect`] finds the writes that raise no event, and [`rewrites`] delays a cut while a file is half written.
+//!
 //! Everything here blocks.
 
 pub(crate) mod draft;
 pub(crate) mod freeze;
+mod inspect;
 pub(crate) mod limits;
+pub(crate) mod pauses;
+mod rewrites;
 pub(crate) mod scan;
+mod spool;
 
 use std::{
+    collections::BTreeSet,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -23,11 +30,13 @@ use self::{
     draft::Draft,
     freeze::Frozen,
     limits::Survey,
+    pauses::Pauses,
+    rewrites::{Rewrites, has_emptied_file},
     scan::{ScanError, Scanner},
 };
 use crate::{
     files::{
-        changes::{Check, usage::Usage, watch::Watcher},
+        changes::{Check, file_system::FileSystems, usage::Usage, watch::Watcher},
         kept::scope::{Scope, decides_cache},
     },
     process::shims::Shims,
@@ -40,10 +49,6 @@ const PAUSED_SCANS: usize = 8;
 
 /// Dirty files up to this size are always worth another try without a pause.
 const CHEAP_BYTES: u64 = 256 << 10;
-
-/// Pauses take 2 % of the time. Unused time carries over for this long, so that one slow pause delays no save.
-const PAUSE_FACTOR: u32 = 50;
-const PAUSE_CREDIT: Duration = Duration::from_secs(5);
 
 /// While no pause is allowed, a cut is tried only if the directory has been quiet for this long.
 const QUIET: Duration = Duration::from_millis(100);
@@ -65,7 +70,7 @@ pub(crate) enum Cut {
     Taken(Instant),
     /// The directory equals the latest save.
     Unchanged,
-    /// It needs a pause, and the program has been paused for too long lately.
+    /// A file is being rewritten, or the cut needs a pause and the program has been paused for too long lately.
     Deferred,
 }
 
@@ -90,8 +95,11 @@ pub(crate) struct Tracker {
     /// Whether `usage` or a missing watch lets files change without events.
     has_silent_files: bool,
     inspected: Instant,
-    /// The time by which the pauses so far are within their share.
-    pub pauses_paid: Instant,
+    file_systems: FileSystems,
+    /// The files that the next cut reads, because they may have been written through a short-lived or protected mapping.
+    rereads: BTreeSet<u64>,
+    rewrites: Rewrites,
+    pub pauses: Pauses,
     next_sweep: Instant,
     needs_sweep: bool,
     small_tree: usize,
@@ -127,13 +135,20 @@ impl Tracker {
             scanner.mark_all(Check::Content);
         }
         Self {
+            file_systems: FileSystems::of(&scanner.roots()),
             scanner,
             urgency: Urgency::Routine,
             unsaved_since: None,
             usage: Usage::default(),
             has_silent_files: false,
             inspected: now,
-            pauses_paid: now,
+            rereads: BTreeSet::new(),
+            rewrites: if is_restored {
+                Rewrites::unopened()
+            } else {
+                Rewrites::default()
+            },
+            pauses: Pauses::default(),
             next_sweep: now,
             needs_sweep: false,
             small_tree: SMALL_TREE,
@@ -158,9 +173,15 @@ impl Tracker {
         let is_dirty = events.is_some() || self.scanner.is_dirty() || self.scanner.draft.has_changes();
         is_dirty
             || has_run
+            || self.rewrites.is_waiting()
             || !self.scanner.watch.is_complete()
             || self.needs_sweep && now >= self.next_sweep
             || now >= self.audit.0
+    }
+
+    /// Whether the next cut waits for the program to close a file.
+    pub(crate) fn awaits_close(&self) -> bool {
+        self.rewrites.is_waiting()
     }
 
     /// The time of the oldest write that is in no save, as far as it is known.
@@ -178,7 +199,8 @@ impl Tracker {
                 "its state directory is polled: raise `fs.inotify.max_user_watches` and `max_user_instances` on the machine".into(),
             )
         } else {
-            self.scanner.scope.describe_caches(&self.scanner.caches)
+            let caches = self.scanner.scope.describe_caches(&self.scanner.caches);
+            caches.or_else(|| self.pauses.note())
         }
     }
 
@@ -211,6 +233,9 @@ impl Tracker {
         if matches!(cut, Ok(Cut::Unchanged)) {
             self.unsaved_since = None;
         }
+        if matches!(cut, Ok(Cut::Taken(_) | Cut::Unchanged)) {
+            self.rewrites.finish(&self.usage);
+        }
         self.was_too_large = matches!(cut, Err(ScanError::TooLarge));
         if matches!(cut, Err(_) | Ok(Cut::Unchanged)) {
             self.scanner.discard();
@@ -227,11 +252,11 @@ impl Tracker {
         let silent_since = self.inspected;
         self.mark_audit_step();
         self.inspect(shims);
-        self.usage
-            .open
-            .iter()
-            .for_each(|inode| _ = self.scanner.mark_inode(*inode, Check::Stamp));
+        self.mark_suspects();
         self.drain();
+        if self.must_wait() {
+            return Ok(Cut::Deferred);
+        }
         let mut bytes = self.scan()?;
         if shims.is_none() || self.needs_sweep && Instant::now() >= self.next_sweep {
             self.sweep()?;
@@ -253,10 +278,16 @@ impl Tracker {
             // The processes come first: a mapping that they no longer show has raised its last event before the drain.
             self.inspect(shims);
             let at = self.drain();
-            if !self.scanner.is_dirty() {
+            if self.must_wait() {
+                return Ok(Cut::Deferred);
+            }
+            // Only a pause shows whether an `open` that has emptied a file is still in progress.
+            let needs_pause = has_emptied_file(&self.scanner);
+            if !self.scanner.is_dirty() && !needs_pause {
                 return Ok(Cut::Taken(at));
             }
-            if self.has_silent_files
+            if needs_pause
+                || self.has_silent_files
                 || scans == SCANS
                 || self.scanner.dirty_bytes() > CHEAP_BYTES.max(bytes / 2)
             {
@@ -271,7 +302,7 @@ impl Tracker {
             return Ok(Cut::Deferred);
         }
         let (began, cut) = (Instant::now(), self.cut_paused(shims));
-        self.pauses_paid = self.pauses_paid.max(began) + began.elapsed() * PAUSE_FACTOR;
+        self.pauses.charge(began, Instant::now());
         cut
     }
 
@@ -280,8 +311,14 @@ impl Tracker {
             .map(|shims| Frozen::new(&shims.all()))
             .transpose()
             .map_err(ScanError::Other)?;
+        self.pauses.count();
         self.inspect(shims);
+        // The program would wait for the disk.
+        self.scanner.cleanable.clear();
         self.drain();
+        if self.must_wait() {
+            return Ok(Cut::Deferred);
+        }
         for _ in 0..PAUSED_SCANS {
             self.scan()?;
             let at = self.drain();
@@ -302,7 +339,11 @@ impl Tracker {
     }
 
     fn may_pause(&self) -> bool {
-        self.pauses_paid <= Instant::now() + PAUSE_CREDIT
+        self.pauses.allow(Instant::now())
+    }
+
+    fn must_wait(&mut self) -> bool {
+        self.rewrites.delay(&self.usage, &self.scanner, self.urgency)
     }
 
     fn note_write(&mut self, at: Instant) {
@@ -326,34 +367,6 @@ impl Tracker {
             self.needs_sweep = true;
         }
         now
-    }
-
-    /// Marks the files that may have changed without events since the last inspection, or may be changing now.
-    fn inspect(&mut self, shims: Option<&Shims>) {
-        self.inspected = Instant::now();
-        let (scanner, shims) = (&mut self.scanner, shims.map(Shims::all).unwrap_or_default());
-        let roots = Vec::from_iter(
-            scanner
-                .scope
-                .places()
-                .map(|(_, path)| path)
-                .chain([&*scanner.root]),
-        );
-        let usage = self.usage.renew(&roots, shims);
-        let before = std::mem::replace(&mut self.usage, usage);
-        self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();
-        if before.is_unknown || self.usage.is_unknown {
-            scanner.mark_all(Check::Content);
-        } else if self.has_silent_files {
-            scanner.mark_all(Check::Stamp);
-        }
-        for inode in before.silent.union(&self.usage.silent) {
-            self.has_silent_files |= scanner.mark_inode(*inode, Check::Content);
-        }
-        before
-            .open
-            .union(&self.usage.open)
-            .for_each(|inode| scanner.mark_if_changed(*inode));
     }
 
     fn scan(&mut self) -> Result<u64, ScanError> {

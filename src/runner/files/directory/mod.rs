@@ -387,8 +387,7 @@ impl Directory {
         let (dir, file) = (entry.join(DIR), self.assignment.home().join(CHECKPOINT_FILE));
         let written = blocking(move || {
             ignore_absent(fs::remove_file(&file))?;
-            let disk = rustix::fs::statvfs(&dir)?;
-            if disk.f_bavail.saturating_mul(disk.f_frsize) / 2 < bytes {
+            if crate::files::disk::free_bytes(&dir)? / 2 < bytes {
                 return Err(io::Error::other(
                     "it would take more than half of the free disk space",
                 ));

@@ -31,3 +31,12 @@ pub(crate) fn ignore_absent(removed: io::Result<()>) -> io::Result<()> {
         other => other,
     }
 }
+
+/// The free space on the disk that has `dir`. A file system that does not know its size counts as having room.
+pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(dir)?;
+    Ok(match disk.f_blocks {
+        0 => u64::MAX,
+        _ => disk.f_bavail.saturating_mul(disk.f_frsize),
+    })
+}

@@ -33,16 +33,16 @@ impl Stamp {
         }
     }
 
-    /// Whether the next write will get another time. File systems round it, as in <https://git-scm.com/docs/racy-git>.
-    pub(crate) fn is_settled(self) -> bool {
+    /// Whether each write since `since` gets another time. File systems round it, as in <https://git-scm.com/docs/racy-git>.
+    pub(crate) fn is_settled(self, since: SystemTime) -> bool {
         let margin = Duration::from_millis(if self.changed.subsec_nanos() == 0 {
             2_000
         } else {
             50
         });
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .is_ok_and(|now| now.abs_diff(self.changed) > margin)
+        let (changed, now) = (UNIX_EPOCH.checked_add(self.changed), SystemTime::now());
+        // The clock may have been set back.
+        changed.is_some_and(|changed| changed + margin < since.min(now) || changed > now + margin)
     }
 }
 

@@ -65,6 +65,15 @@ fn below<'a>(path: &'a Path, dir: &str) -> Option<&'a Path> {
     path.strip_prefix(SAVED_FILES).ok()?.strip_prefix(dir).ok()
 }
 
+/// Whether a file is named like the [write-ahead log](https://github.com/google/leveldb/blob/main/doc/impl.md#log-files) of LevelDB,
+/// RocksDB or Pebble. Such a store has a file `CURRENT`.
+fn is_numbered_log(path: &Path) -> bool {
+    let number = path
+        .file_name()
+        .and_then(|name| name.to_str()?.strip_suffix(".log"));
+    number.is_some_and(|number| number.len() >= 6 && number.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
 impl Scope {
     /// The scope of a replica whose directories in `entry` are prepared. Blocks.
     pub(crate) fn of(
@@ -196,7 +205,11 @@ impl Scope {
             return self.volumes.iter().any(|one| one.excludes(path));
         };
         // A database and its logs are saved together, or not at all.
-        let subject = if is_dir { inner } else { &database_files(inner)[3] };
+        let subject = match inner {
+            _ if is_dir => inner,
+            log if is_numbered_log(log) => &log.with_file_name("CURRENT"),
+            _ => &database_files(inner)[3],
+        };
         let matched = self
             .excluded
             .as_ref()

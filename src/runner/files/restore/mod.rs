@@ -8,6 +8,7 @@ pub(crate) mod download;
 pub(crate) mod leftovers;
 pub(crate) mod pack;
 pub(crate) mod plan;
+pub(crate) mod reclaim;
 pub(crate) mod write;
 
 use std::{
@@ -33,11 +34,11 @@ use crate::{
     archive::{self, ArchiveError, Kind},
     blocking,
     files::{
-        disk::{DIR, ownership::give},
+        disk::{DIR, free_bytes, ownership::give},
         kept::{FILES, SAVED_FILES, local_checkpoint, volumes::Volume},
         remote::save::RemoteSave,
         status::SaveStatus,
-        store::{CHECKPOINT_FILE, StateStore},
+        store::{CHECKPOINT_FILE, StateStore, marker::Marker},
     },
     isolation::account::Account,
     model::{Checkpoint, error_chain},
@@ -188,7 +189,15 @@ impl Restorer {
         let root = entry.join(DIR);
         let mut plan = Plan::new(tree.clone(), None);
         let planned = blocking(move || {
-            store.reopen(&entry)?;
+            if let Some(aside) = store
+                .reopen(&entry)?
+                .filter(|aside| Marker::read(aside).is_some_and(|old| old.has_only_unacknowledged(save)))
+            {
+                reclaim::take_back(&aside, &entry.join(DIR), &plan, |bytes| {
+                    store.trim(bytes);
+                    free_bytes(&entry)
+                })?;
+            }
             plan.reuse(&entry.join(DIR), known.as_ref().map(|(tree, _)| &**tree))?;
             store.trim(plan.missing_bytes());
             Ok(plan)

@@ -88,7 +88,10 @@ impl Plan {
 
     fn includes(&self, path: &Path) -> bool {
         let volume = self.volume.as_ref();
-        volume.map_or_else(|| !is_in_volume(path), |name| path.starts_with(name))
+        // A volume is a directory, so any other entry with such a name is the program's.
+        let is_own =
+            || path.iter().count() == 1 && !matches!(self.tree.get(path), Some(Entry::Directory { .. }));
+        volume.map_or_else(|| !is_in_volume(path) || is_own(), |name| path.starts_with(name))
     }
 
     /// The entries to restore. A directory comes before its contents.
@@ -201,7 +204,7 @@ fn is_shared(dir: &Dir, stat: &Stat) -> io::Result<bool> {
     Ok(stat.st_nlink > 1 && (has_bundles_mode || stat.st_uid != dir.0.metadata()?.uid()))
 }
 
-fn hash(dir: &Dir, name: &std::ffi::OsStr) -> io::Result<Vec<BlockId>> {
+pub(super) fn hash(dir: &Dir, name: &std::ffi::OsStr) -> io::Result<Vec<BlockId>> {
     allow(&dir.at(name), 0o400)?;
     let (file, stat) = nofollow::open(&dir.0, name, FileType::RegularFile)?.ok_or(io::ErrorKind::NotFound)?;
     Ok(read_blocks(&file, &stat, |block, _| Ok(block_id(block)))?.0)

@@ -144,6 +144,13 @@ impl Saver {
         self.tracked.as_ref()?.1.unsaved_since()
     }
 
+    /// See [`Tracker::awaits_close`].
+    pub(crate) fn awaits_close(&self) -> bool {
+        self.tracked
+            .as_ref()
+            .is_some_and(|(_, tracker)| tracker.awaits_close())
+    }
+
     /// Notified at the first write after a cut.
     pub(crate) fn written(&self) -> Option<Arc<Notify>> {
         self.tracked.as_ref()?.1.scanner.watch.written()

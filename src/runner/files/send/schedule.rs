@@ -93,7 +93,8 @@ impl Schedule {
                     saved = began;
                     retry.reset();
                 }
-                Ok(false) => {}
+                // The next event may be the close that the cut waits for.
+                Ok(false) => was_quiet = self.saver.lock().await.awaits_close(),
                 Err(failure) if failure.is_temporary => {}
                 Err(_) => sleep(retry.pause_after(began.elapsed())).await,
             }
@@ -222,7 +223,7 @@ impl Schedule {
         }
     }
 
-    /// Saves the directory if it has changed. `shims` is `None` after an exit. Returns false if the save has to wait for a pause.
+    /// Saves the directory if it has changed. `shims` is `None` after an exit. Returns false if the cut was deferred.
     async fn save(&self, order: &DesiredPlacement, shims: Option<&Shims>) -> Result<bool, SaveError> {
         let (began, mut pauses) = (Instant::now(), PAUSES);
         loop {

@@ -65,7 +65,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Saves the changes of an open directory. Returns false if that has to wait, because it needs a pause.
+    /// Saves the changes of an open directory. Returns false if the cut was deferred.
     pub(crate) async fn save_changes(&self, mut saver: Locked, attempt: Attempt) -> Result<bool, SaveError> {
         if saver.pending.is_some() {
             saver = self.send_pending(saver, attempt.clone(), false).await?;

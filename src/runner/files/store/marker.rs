@@ -60,6 +60,9 @@ pub(crate) struct Marker {
     /// The parts of the spec that decide where the files are. See [`layout_of`].
     #[serde(default)]
     pub layout: String,
+    /// Whether its process had `sync`.
+    #[serde(default)]
+    pub is_held: bool,
 }
 
 /// The save that a cached directory equals.
@@ -105,6 +108,7 @@ impl Marker {
                 agent: order.spec.name.clone(),
             }),
             layout: layout_of(order),
+            is_held: order.spec.is_sync(),
             ..Self::default()
         }
     }
@@ -118,6 +122,14 @@ impl Marker {
                 || planted!(StaleCacheTrusted)
         });
         is_same_save && !self.dirty && !self.predates_boot() && self.layout == layout_of(order)
+    }
+
+    /// Whether the directory is left from before a reboot, and `save` has every write in it that was acknowledged.
+    pub(crate) fn has_only_unacknowledged(&self, save: Checkpoint) -> bool {
+        // The reboot may have come before the marker heard of the directory's own last save.
+        let is_own =
+            self.base == Some(save.version) || save.epoch == self.epoch && self.base < Some(save.version);
+        self.is_held && !self.inherited && is_own && self.predates_boot()
     }
 
     /// The marker, if there is one. One that cannot be read stands for a directory with unsaved changes of unknown origin.

@@ -184,8 +184,9 @@ impl StateStore {
     }
 
     /// As [`Self::clear`], but saved files stay for a restore to reuse. They are all in the state directory, as in a save.
-    pub(crate) fn reopen(&self, entry: &Path) -> io::Result<()> {
-        self.unmark(entry)?;
+    /// Returns the place of the files if it has set them aside.
+    pub(crate) fn reopen(&self, entry: &Path) -> io::Result<Option<PathBuf>> {
+        let aside = self.unmark(entry)?;
         ignore_absent(fs::remove_file(entry.join(COMPLETE)))?;
         DirBuilder::new()
             .recursive(true)
@@ -197,24 +198,24 @@ impl StateStore {
         if fs::rename(entry.join(FILES), state.at(SAVED_FILES)).is_err() {
             ignore_absent(removal::remove(&entry.join(FILES)))?;
         }
-        Ok(())
+        Ok(aside)
     }
 
-    fn unmark(&self, entry: &Path) -> io::Result<()> {
-        self.set_aside(entry)?;
+    fn unmark(&self, entry: &Path) -> io::Result<Option<PathBuf>> {
+        let aside = self.set_aside(entry)?;
         ignore_absent(fs::remove_file(entry.join(marker::FILE)))?;
         ImageDir::forget_all(entry)?;
         // After a power cut, the marker must not describe a directory that is partly changed.
-        sync_dir(entry)
+        sync_dir(entry).map(|()| aside)
     }
 
-    /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes.
-    fn set_aside(&self, parent: &Path) -> io::Result<()> {
+    /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes. Returns its new parent.
+    fn set_aside(&self, parent: &Path) -> io::Result<Option<PathBuf>> {
         let is_unsaved = |marker: &Marker| {
             marker.dirty && (entries(&parent.join(DIR)).next().is_some() || has_own_files(parent))
         };
         let Some(marker) = Marker::read(parent).filter(is_unsaved) else {
-            return Ok(());
+            return Ok(None);
         };
         let name = marker.origin.as_ref().map_or_else(
             || file_name(parent),
@@ -228,7 +229,7 @@ impl StateStore {
         moved.inspect_err(|_| drop(removal::remove(&to)))?;
         ignore_absent(fs::rename(parent.join(FILES), to.join(FILES)))?;
         tracing::warn!(dir = %to.display(), "set aside an unsaved state directory that its replica no longer uses");
-        Ok(())
+        Ok(Some(to))
     }
 
     /// Ends a placement's claim before its home is deleted. An incomplete directory is moved there, and any other stays.
@@ -273,7 +274,7 @@ impl StateStore {
             return Ok(());
         }
         match status {
-            DirectoryStatus::Superseded if entry.starts_with(&self.replicas) => self.set_aside(entry)?,
+            DirectoryStatus::Superseded if entry.starts_with(&self.replicas) => drop(self.set_aside(entry)?),
             DirectoryStatus::Current | DirectoryStatus::Superseded => return Ok(()),
             // Agent ids are not reused, so nothing claims it during the removal, which may take long.
             DirectoryStatus::Deleted => drop(lock),

@@ -166,3 +166,33 @@ fn a_file_that_keeps_moving_is_not_taken_for_no_change() {
     replica.save();
     assert_eq!(contents(&replica.restore()).len(), 2);
 }
+
+#[test]
+fn a_file_that_is_named_like_a_volume_is_restored() {
+    let mut replica = Replica::new();
+    fs::write(replica.path(".quorate-volume.upload"), "mine").unwrap();
+    replica.save_and_compare();
+}
+
+#[test]
+fn hard_links_are_named_as_a_cause_of_a_large_directory() {
+    let mut replica = Replica::new();
+    File::create(replica.path("0")).unwrap().set_len(1 << 30).unwrap();
+    (1..11).for_each(|name| fs::hard_link(replica.path("0"), replica.path(name.to_string())).unwrap());
+    let reason = replica.cut().unwrap_err();
+    assert!(reason.contains("each name of a hard link counts"), "{reason}");
+}
+
+#[test]
+fn the_status_says_that_a_program_is_paused() {
+    let mut replica = Replica::new();
+    for name in ["a", "b", "c"] {
+        assert_eq!(replica.tracker.note(), None);
+        // Each file that was emptied needs a pause.
+        for content in ["full", ""] {
+            fs::write(replica.path(name), content).unwrap();
+            replica.save();
+        }
+    }
+    assert!(replica.tracker.note().unwrap().contains("EINTR"));
+}

@@ -279,7 +279,7 @@ fn a_save_has_neither_the_bundle_nor_caches_nor_exclusions() {
     for mut project in Project::both(json!({"exclude": ["*.log", "/tmp/"]}), &[]) {
         project.deploy("app=1 node_modules/lib=1");
         project.write(
-            "a=1 d/a.log=1 d/a.log-wal=1 d/tmp/a=1 tmp/a=1 __pycache__/a=1 node_modules/a=1 tagged/a=1",
+            "a=1 d/000003.log=1 d/a.log=1 d/a.log-wal=1 d/tmp/a=1 tmp/a=1 __pycache__/a=1 node_modules/a=1 tagged/a=1",
         );
         write(&project.path("home"), ".cache/a=1 .config/a=1");
         assert_eq!(project.saved("home"), ".config/a=1");
@@ -288,7 +288,7 @@ fn a_save_has_neither_the_bundle_nor_caches_nor_exclusions() {
             "Signature: 8a477f597d28d172789f06886806bc55",
         )
         .unwrap();
-        assert_eq!(project.saved("code"), "a=1 d/tmp/a=1");
+        assert_eq!(project.saved("code"), "a=1 d/000003.log=1 d/tmp/a=1");
         assert!(
             project
                 .deploy("node_modules/lib=2")

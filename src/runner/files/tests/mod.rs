@@ -6,6 +6,9 @@ mod kept;
 mod metadata_of_saves;
 mod overlayfs;
 mod property;
+mod rewrites;
+mod room;
+mod unseen_writes;
 
 use std::{
     collections::BTreeMap,
@@ -96,7 +99,7 @@ impl Replica {
     }
 
     fn cut(&mut self) -> Result<Cut, String> {
-        self.tracker.pauses_paid = std::time::Instant::now();
+        self.tracker.pauses = Default::default();
         self.tracker.cut(Some(&self.shims), false)
     }
 

@@ -13,7 +13,7 @@ use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use rustix::{
@@ -21,11 +21,11 @@ use rustix::{
     io::Errno,
 };
 
-use super::draft::Draft;
+use super::{draft::Draft, limits::Survey};
 use crate::{
     archive::{MAX_ATTRIBUTE_BYTES, MAX_PATH_BYTES},
     files::{
-        changes::{Check, watch::Subscription},
+        changes::{Check, usage::Mapping, watch::Subscription},
         disk::{
             flush::Flush,
             metadata::{self, Attributes},
@@ -36,11 +36,15 @@ use crate::{
             scope::{Scope, decides_cache},
         },
     },
-    save_format::{Details, Entry, Owner},
+    save_format::{Details, Entry, Owner, Totals},
 };
 
 /// The deepest nesting of directories. Each level holds an open file.
 pub(crate) const MAX_DEPTH: usize = 100;
+
+/// A scan that has added this much counts all entries before it reads on, so that it does not read gigabytes in vain.
+const SURVEY_AFTER_BYTES: u64 = 256 << 20;
+const SURVEY_AFTER_ENTRIES: usize = 50_000;
 
 /// Why a directory cannot be saved.
 #[derive(Debug)]
@@ -67,6 +71,8 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> ScanError {
 struct Seen {
     stamp: Stamp,
     is_settled: bool,
+    /// Whether a write through an existing mapping will change the stamp too.
+    is_clean: bool,
     scan: u64,
 }
 
@@ -82,6 +88,14 @@ pub(crate) struct Scanner {
     pub missed: u32,
     /// The directories that are left out because they have a cache tag. They are watched, because they may become environments.
     pub caches: BTreeSet<Arc<Path>>,
+    /// When the last inspection of the processes began.
+    pub inspected: SystemTime,
+    /// The mapped files on which that inspection found no page fault in progress.
+    pub cleanable: BTreeMap<u64, Mapping>,
+    /// The files that were read since this was last emptied.
+    pub recently_read: BTreeSet<u64>,
+    /// The size of the tree at the start of the current scan, until that has made a survey.
+    unsurveyed: Option<Totals>,
     /// The modification times of directories that differ from the draft's. They start no save, and join the next one.
     times: BTreeMap<Arc<Path>, Duration>,
     dirty: BTreeMap<Arc<Path>, Check>,
@@ -105,6 +119,10 @@ impl Scanner {
             flush: Flush::default(),
             missed: 0,
             caches: BTreeSet::new(),
+            inspected: SystemTime::now(),
+            cleanable: BTreeMap::new(),
+            recently_read: BTreeSet::new(),
+            unsurveyed: None,
             times: BTreeMap::new(),
             dirty: BTreeMap::new(),
             seen: HashMap::new(),
@@ -113,6 +131,12 @@ impl Scanner {
             bytes_read: 0,
             linked: BTreeSet::new(),
         }
+    }
+
+    /// The canonical paths of the saved directories.
+    pub(crate) fn roots(&self) -> Vec<&Path> {
+        let places = self.scope.places().map(|(_, path)| path);
+        places.chain([&*self.root]).collect()
     }
 
     pub(crate) fn mark(&mut self, path: Arc<Path>, check: Check) {
@@ -130,24 +154,32 @@ impl Scanner {
         !names.is_empty()
     }
 
-    /// Marks a file if its stamp has changed since it was read.
-    pub(crate) fn mark_if_changed(&mut self, inode: u64) {
+    /// Marks a file if its stamp has changed since it was read, and returns whether it has.
+    pub(crate) fn mark_if_changed(&mut self, inode: u64) -> bool {
+        let mut has_changed = false;
         for path in self.names_of(inode) {
-            let stamp = || {
-                let parent = self
-                    .scope
-                    .open_parent(&nofollow::open_root(&self.root).ok()?, &path)
-                    .ok()??;
-                let name = path.file_name()?;
-                Some(Stamp::of(&nofollow::stat(&parent, name).ok()??.1))
-            };
-            if stamp() != self.seen.get(&path).map(|seen| seen.stamp) {
+            if self.stamp_of(&path) != self.seen.get(&path).map(|seen| seen.stamp) {
                 self.mark(path, Check::Content);
+                has_changed = true;
             }
         }
+        has_changed
     }
 
-    fn names_of(&self, inode: u64) -> Vec<Arc<Path>> {
+    /// The current stamp of an entry.
+    pub(crate) fn stamp_of(&self, path: &Path) -> Option<Stamp> {
+        let root = nofollow::open_root(&self.root).ok()?;
+        let parent = self.scope.open_parent(&root, path).ok()??;
+        Some(Stamp::of(&nofollow::stat(&parent, path.file_name()?).ok()??.1))
+    }
+
+    /// Whether a mapped file's stamp shows every write since it was read.
+    pub(crate) fn is_clean(&self, inode: u64) -> bool {
+        let mut names = self.names_of(inode).into_iter();
+        names.all(|path| self.seen.get(&path).is_some_and(|seen| seen.is_clean))
+    }
+
+    pub(crate) fn names_of(&self, inode: u64) -> Vec<Arc<Path>> {
         let from = self.names.range((inode, Arc::from(Path::new("")))..);
         from.take_while(|(one, _)| *one == inode)
             .map(|(_, path)| path.clone())
@@ -190,6 +222,7 @@ impl Scanner {
             self.mark_all(Check::Stamp);
         }
         self.linked.clear();
+        self.unsurveyed = Some(self.draft.tree().totals());
         while let Some((path, check)) = self.dirty.pop_first() {
             self.visit_dirty(&root, &path, check)
                 .inspect_err(|_| self.mark(path, check))?;
@@ -352,10 +385,14 @@ impl Scanner {
         if self.draft.set(path, entry) && !is_file {
             self.flush.add(parent);
         }
-        self.draft
-            .tree()
-            .totals()
-            .fit_during_change()
+        let totals = self.draft.tree().totals();
+        let has_grown = |before: &mut Totals| {
+            totals.bytes > before.bytes + SURVEY_AFTER_BYTES
+                || totals.entries > before.entries + SURVEY_AFTER_ENTRIES
+        };
+        let is_too_large =
+            self.unsurveyed.take_if(has_grown).is_some() && Survey::of(self).excess().is_some();
+        (totals.fit_during_change() && !is_too_large)
             .then_some(())
             .ok_or(ScanError::TooLarge)
     }

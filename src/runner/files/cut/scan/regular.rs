@@ -1,6 +1,6 @@
 //! Brings one regular file of a draft up to date.
 
-use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc};
+use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
 use rustix::fs::{FileType, Stat};
 
@@ -8,7 +8,8 @@ use super::{ScanError, Scanner, Seen, failed, refused};
 use crate::{
     archive::PERMISSION_BITS,
     files::{
-        changes::Check,
+        changes::{Check, file_system::may_be_in_memory, usage::Mapping},
+        cut::spool::Origin,
         disk::{
             blocks::read_blocks,
             metadata,
@@ -18,6 +19,9 @@ use crate::{
     model::save::MAX_SAVE_BYTES,
     save_format::{self, Details, Entry},
 };
+
+/// A file that has not changed for this long will probably stay as it is until it is sent.
+const QUIET: Duration = Duration::from_secs(10);
 
 impl Scanner {
     pub(super) fn visit_file(
@@ -31,12 +35,11 @@ impl Scanner {
         if self.is_unchanged(path, stat, check) {
             return Ok(());
         }
-        let stamp = Stamp::of(stat);
-        let seen = Seen {
-            stamp,
-            is_settled: stamp.is_settled(),
-            scan: self.scan,
-        };
+        if check > Check::Restored {
+            self.recently_read.insert(stat.st_ino);
+        }
+        let cleaned = self.clean(parent, name, stat);
+        let seen = self.seen_now(Stamp::of(stat), cleaned);
         // A file that the replica has written stays in its saves, so that it is not read twice for each one.
         let is_known = self.seen.contains_key(path);
         let is_written = is_known && self.draft.tree().get(path).is_some();
@@ -48,7 +51,7 @@ impl Scanner {
             self.remember(path, seen);
             return Ok(());
         }
-        let entry = self.read_file(parent, name, path, check)?;
+        let entry = self.read_file(parent, name, path, check, cleaned)?;
         for other in self.scope.companions(path).into_iter().map(Arc::from) {
             if entry.as_ref().is_some_and(|entry| entry.size() > 0) && self.draft.tree().get(&other).is_none()
             {
@@ -57,6 +60,27 @@ impl Scanner {
             }
         }
         self.set(parent, path, entry)
+    }
+
+    /// Writes a mapped file's pages back, which makes them read-only for the processor. Returns its stamp from before.
+    fn clean(&self, parent: &File, name: &OsStr, stat: &Stat) -> Option<Stamp> {
+        let mapping = *self.cleanable.get(&stat.st_ino)?;
+        let (file, stat) = nofollow::open(parent, name, FileType::RegularFile).ok()??;
+        let stamp = Stamp::of(&stat);
+        // A protected file is read without a pause, so a write during that read must change its stamp.
+        let is_useful = mapping == Mapping::Protected || stamp.is_settled(self.inspected);
+        (is_useful && !may_be_in_memory(&file) && file.sync_data().is_ok()).then_some(stamp)
+    }
+
+    fn seen_now(&self, stamp: Stamp, cleaned: Option<Stamp>) -> Seen {
+        // A stamp from after the inspection may be that of a fault or a mapping that the inspection has not seen.
+        let is_settled = stamp.is_settled(self.inspected);
+        Seen {
+            stamp,
+            is_settled,
+            is_clean: is_settled && cleaned == Some(stamp),
+            scan: self.scan,
+        }
     }
 
     /// Whether a file is a hard link through which the runner would save what the agent may not read. No link leads out of a volume.
@@ -76,14 +100,7 @@ impl Scanner {
             && self.scope.is_as_restored(path)
             && self.draft.tree().get(path).is_some_and(is_as_saved)
         {
-            self.remember(
-                path,
-                Seen {
-                    stamp,
-                    is_settled: stamp.is_settled(),
-                    scan: self.scan,
-                },
-            );
+            self.remember(path, self.seen_now(stamp, None));
         }
         // A file that has changed since this scan read it belongs to the next one.
         self.seen.get(path).is_some_and(|seen| {
@@ -97,13 +114,14 @@ impl Scanner {
         name: &OsStr,
         path: &Arc<Path>,
         check: Check,
+        cleaned: Option<Stamp>,
     ) -> Result<Option<Entry>, ScanError> {
         let Some((file, stat)) = nofollow::open(parent, name, FileType::RegularFile).map_err(failed(path))?
         else {
             return Ok(None);
         };
         let (stamp, before) = (Stamp::of(&stat), self.seen.get(path).copied());
-        let is_settled = stamp.is_settled();
+        let seen = self.seen_now(stamp, cleaned);
         if self.is_foreign(parent, path, &stat) {
             return Err(refused(path, "is a hard link to another user's file"));
         }
@@ -116,7 +134,16 @@ impl Scanner {
             .get(path)
             .map(|entry| entry.blocks().to_vec())
             .unwrap_or_default();
-        let add = |block: &[u8], at| self.draft.add_block(block, old.get(at));
+        let (file, is_quiet) = (Arc::new(file), stamp.is_settled(self.inspected - QUIET));
+        let add = |block: &[u8], position| {
+            let origin = Origin {
+                file: &file,
+                file_bytes: stamp.size,
+                is_quiet,
+                position,
+            };
+            self.draft.add_block(block, old.get(position), &origin)
+        };
         let (blocks, size) = read_blocks(&file, &stat, add).map_err(failed(path))?;
         self.bytes_read += size;
 
@@ -141,14 +168,7 @@ impl Scanner {
         if check == Check::Audit && has_same_stamp && blocks != old {
             self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
         }
-        self.remember(
-            path,
-            Seen {
-                stamp,
-                is_settled,
-                scan: self.scan,
-            },
-        );
+        self.remember(path, seen);
         let modified = metadata::modified(&stat);
         Ok(Some(Entry::File(save_format::File {
             mode: stat.st_mode & PERMISSION_BITS,
