@@ -35,7 +35,7 @@ fn minimal_spec() -> Value {
         "bundles": {"code": "0".repeat(64)}, "schedule": {"cron": "* * * * *"},
         "expose": {"signature": {"secret": "a"}}, "image_upload": {"config": "0".repeat(64), "layers": []},
         "container": {"project": "a", "publish": [{"port": 1}], "mounts": [{"kind": "tmpfs", "target": "/a"}]},
-        "depends_on": [{"agent": "b"}], "files": {}, "last_deploy": {},
+        "depends_on": [{"agent": "b"}], "links": [{"agent": "b"}], "files": {}, "last_deploy": {},
     })
 }
 

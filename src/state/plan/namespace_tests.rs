@@ -113,6 +113,7 @@ fn a_container_that_cannot_close_ports_holds_one_namespace() {
             &mut Planner::default(),
         );
         let host = HostInfo {
+            number: 1,
             firewall: Some(firewall),
             ..HostInfo::default()
         };

@@ -186,12 +186,14 @@ fn hard_links_are_named_as_a_cause_of_a_large_directory() {
 #[test]
 fn the_status_says_that_a_program_is_paused() {
     let mut replica = Replica::new();
+    replica.tracker.urgency = crate::files::cut::Urgency::HoldsOutput;
     for name in ["a", "b", "c"] {
         assert_eq!(replica.tracker.note(), None);
         // Each file that was emptied needs a pause.
         for content in ["full", ""] {
             fs::write(replica.path(name), content).unwrap();
-            replica.save();
+            replica.tracker.cut(Some(&replica.shims), false).unwrap();
+            replica.send();
         }
     }
     assert!(replica.tracker.note().unwrap().contains("EINTR"));

@@ -326,6 +326,8 @@ fn undoing_a_change_restores_the_value_but_never_widens_access() {
             } else if row.key == "publish" && new == &row.values[1] {
                 // A revert must not open the port again, and would keep it closed for the healthy replicas. So the rollout pauses.
                 assert!(!cluster.try_revert());
+                row.expect(&cluster, expected, "has failed to roll out");
+                continue;
             } else if reverts(&cluster.spec()) {
                 cluster.fail_rollout();
             } else {
