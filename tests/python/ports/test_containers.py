@@ -54,6 +54,7 @@ class Containers(ProbeTest):
         self.box.sh("iptables -P FORWARD ACCEPT")
         self.addCleanup(self.box.sh, "iptables -P FORWARD DROP")
         must(*self.docker, "run", "--detach", "--name=adopted", "--label=quorate.enable=true", "tools", *SLEEP)
+        until("it is adopted", lambda: '"state": "ready"' in self.lan.attempt("container", "get", "adopted", "-o=json").stdout)
         flags = ["--constraints=!box,!pool", "--expose=http", f"--set=ports=[{DECLARED}, {PUBLISHED}]"]
         self.lan.deploy("web", *flags, f"--set=publish=[{PUBLISHED}]", "--allow-public", "--", *server("web", *PORTS))
         self.lan.deploy("neighbour", "--constraints=!box,!pool", "--", *SLEEP)

@@ -162,9 +162,10 @@ class Permissions(TcpTest):
         deploy_echo(self.lan, "private", 7004)
         self.lan.deploy("site", "--expose=http", "--set=ports=[7005]", "--", *server("site", 7005))
         named = self.lan.cli("token", "create", "named", "--agent=private", "--agent=site")
+        raw = self.lan.cli("token", "create", "raw", "--agent=raw")
         everything = self.lan.caller
 
-        self.assertEqual(ask(self.forward("raw", 7003, everything)), self.reply_of("raw"))
+        self.assertEqual(ask(self.forward("raw", 7003, raw)), self.reply_of("raw"))
         connection = self.forward("private", 7004, named)
         self.assertEqual(ask(connection), self.reply_of("private"))
         for agent, port, token in (
@@ -172,6 +173,7 @@ class Permissions(TcpTest):
             ("site", 7005, everything),
             ("site", 7005, named),
             ("raw", 7003, named),
+            ("raw", 7003, everything),
         ):
             refused = self.lan.attempt("agent", "port-forward", agent, f":{port}", token=token)
             self.assert_refused(refused, "a caller token may connect only to")

@@ -22,6 +22,9 @@ const PRIORITY: i32 = -10;
 /// `NFTA_SET_TIMEOUT`.
 const SET_TIMEOUT: u16 = 11;
 
+/// The number that `nft` has for the type `uid`.
+pub(super) const USER_TYPE: u32 = 24;
+
 const FIRST_REGISTER: u32 = Registers::Reg3200 as u32;
 
 /// A value of a packet.
@@ -105,6 +108,12 @@ pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Resu
             .nested_desc()
             .push_size(SET_SIZE)
             .end_nested();
+        if set.key == [USER_TYPE] {
+            // Without this note, `nft` prints the users with swapped bytes, and a saved ruleset would leave their ports open.
+            let (key_byte_order, host_endian) = (0, 1_u32);
+            attributes =
+                attributes.push_userdata(&[&[key_byte_order, 4][..], &host_endian.to_ne_bytes()].concat());
+        }
         if let Some(timeout) = set.timeout {
             // The bindings' `push_timeout` has the wrong byte order.
             let millis = timeout.as_secs() * 1000;

@@ -19,11 +19,10 @@ use nix::libc;
 
 use super::{
     commands::{COMMAND_NETWORK, Command},
-    netlink::{self, Chain, Field, Set, Step},
+    netlink::{self, Chain, Field, Set, Step, USER_TYPE},
 };
 use crate::model::BRIDGE_PREFIX;
 
-const USER_TYPE: u32 = 24;
 const MARK_TYPE: u32 = 19;
 const PORT_TYPE: u32 = 13;
 
