@@ -75,6 +75,14 @@ impl GatewayPolicy {
                 ));
             }
         }
+        self.check_tcp_ports()
+    }
+
+    /// The part of [`Self::check`] that relates two fields.
+    ///
+    /// # Errors
+    /// What the range must be.
+    pub fn check_tcp_ports(&self) -> Result<(), String> {
         let is_valid =
             |tcp: &TcpPolicy| tcp.first_port > 0 && (1..=MAX_TCP_PORTS).contains(&tcp.ports().len());
         if !self.tcp.as_ref().is_none_or(is_valid) {

@@ -361,12 +361,16 @@ async fn get(State(app): State<App>, request: Request) -> Result<Response, Probl
     responses(
         (status = 200, body = Changed),
         (status = 412, description = "`precondition_failed`: the version does not match; `current` holds the current policy"),
+        (status = 422, description = "`invalid_spec`: the range of TCP ports is empty, or has more than 1,000"),
     ))]
 async fn set_policy(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Admin).await?;
     call.params(&[])?;
     let condition = precondition::for_change(call.headers())?;
     let (policy, body) = call.json::<Arc<GatewayPolicy>>().await?;
+    policy
+        .check_tcp_ports()
+        .map_err(|detail| Problem::new(Code::InvalidSpec, detail))?;
     policy
         .check()
         .map_err(|detail| Problem::new(Code::InvalidField, detail))?;

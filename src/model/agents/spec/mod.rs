@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::{
     ToSchema,
-    openapi::{ArrayBuilder, ObjectBuilder, Type},
+    openapi::{ArrayBuilder, ObjectBuilder, Type, schema::SchemaType},
 };
 
 use crate::{
@@ -229,10 +229,9 @@ pub struct AgentSpec {
     /// that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust_prefix: Option<bool>,
-    /// The entries of `ports` to which other hosts and users may connect directly. It needs the grant `publish`. It is empty for a
-    /// new agent, and an update that omits it closes all ports. Only an agent from before 0.5 lacks it, and has all its ports open.
+    /// The open ports. `publish_schema` has its description.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(max_items = 32)]
+    #[schema(schema_with = publish_schema)]
     pub publish: Option<Vec<u16>>,
     /// Sends the agent's calls and health checks to any server on its ports, even one that the agent has not started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -319,6 +318,13 @@ fn ports_schema() -> ArrayBuilder {
         .items(port)
         .max_items(Some(32))
         .description(Some(about))
+}
+
+fn publish_schema() -> ArrayBuilder {
+    let about = "The entries of `ports` to which other hosts and users may connect directly. It needs the grant `publish`. It is empty for a \
+        new agent, and an update that omits it closes all ports. Only an agent from before 0.5 lacks it, and has all its ports open.";
+    let types = SchemaType::from_iter([Type::Array, Type::Null]);
+    ports_schema().schema_type(types).description(Some(about))
 }
 
 fn default_replicas() -> u32 {
