@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Blobs;
 use crate::{
-    model::ManagerId,
+    model::{ManagerId, save::MAX_SEGMENT_BYTES},
     peers::{ConnectionKind, PeerRequest, QuestionId},
 };
 
@@ -68,7 +68,12 @@ impl Blobs {
 
     /// Whether this manager has the disk space and the memory for a small save.
     pub(crate) fn accepts_saves(&self) -> bool {
-        self.consensus.vitals().short.is_none()
+        let vitals = self.consensus.vitals();
+        // An upload may take a quarter of the free space.
+        vitals.short.is_none()
+            && vitals
+                .disk
+                .is_none_or(|disk| disk.free / 4 >= MAX_SEGMENT_BYTES.into())
     }
 
     /// Reserves `bytes` on this manager's disk, or returns how many it lacks.

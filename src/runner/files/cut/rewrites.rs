@@ -53,7 +53,12 @@ impl Rewrites {
     /// Whether the cut has to wait for a file that `usage` shows as open.
     pub(super) fn delay(&mut self, usage: &Usage, scanner: &Scanner, urgency: Urgency) -> bool {
         let (mut bytes, mut is_shorter) = (None, false);
-        for writer in &usage.writers {
+        // A program that maps a file does not write it from start to end.
+        for writer in usage
+            .writers
+            .iter()
+            .filter(|one| !usage.mapped.contains_key(&one.inode))
+        {
             for path in scanner.names_of(writer.inode) {
                 let saved = saved_size(scanner, &path);
                 // A new file may have got the inode number of a deleted one.

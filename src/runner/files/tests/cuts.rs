@@ -129,6 +129,8 @@ fn the_audit_finds_and_counts_a_write_that_left_no_trace() {
     // If the kernel writes the page back in between, the second write changes the file's times.
     let is_counted = (0..5).any(|_| {
         outsider.ask("m[0] += 1; os.utime('data')");
+        // On overlayfs, a file with a recent time is read again.
+        std::thread::sleep(Duration::from_millis(100));
         replica.save();
         outsider.ask("m[1] += 1");
         assert_eq!(replica.cut(), Ok(Cut::Unchanged));

@@ -17,6 +17,8 @@ fn a_large_file_can_be_sent_from_where_it_is() {
     assert!(free_bytes(replica.home.path()).unwrap() >= 16 << 20);
     fs::write(replica.path("small"), "after").unwrap();
     replica.send();
+    // This makes room for the restore.
+    std::mem::take(&mut replica.tracker.scanner.flush);
     fs::remove_file(replica.path("large")).unwrap();
     let restored = replica.restore();
     assert!(fs::read(restored.join("large")).unwrap() == content);
