@@ -55,6 +55,10 @@ def goes_together(operation, body):
         keys = body.get("keys", [])
         is_key = [0 < len(one.partition("@")[2].encode()) <= 256 for one in keys]
         return 1 <= len(body["agents"]) + len(keys) <= 64 and all(is_key)
+    # As for `cidrs`, no pattern can tell a network from an address with a prefix.
+    if operation == "gateway.set_policy":
+        rules = (body.get("tcp") or {}).get("allow", [])
+        return all(is_network(one) for rule in rules for one in rule.get("from", []))
     if operation == "join_tokens.create":
         return body["role"] == "runner" or not any(map(body.get, ("labels", "name", "capacity", "engine")))
     return True
