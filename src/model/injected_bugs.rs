@@ -83,6 +83,9 @@ bugs! {
     MappingMissed "mapping-missed":
         "a save ignores shared mappings: it lacks what a program wrote through them",
         shown by "a program with a writable mapping" under "the death of a machine";
+    OpenMissed "open-missed":
+        "the check before output ignores newly opened files: a write through a new mapping is acknowledged without a save",
+        shown by "a program that maps a file for each request" under "the death of a machine";
     StaleCacheTrusted "stale-cache-trusted":
         "a replica that returns to a container uses its cached directory without comparing the save: it loses its writes elsewhere",
         shown by "files" under "moves back and forth";

@@ -86,7 +86,7 @@ pub struct SpecArgs {
     /// Keep the files that each replica writes beside its code, in its home and in its volumes; `--keep-files=false` turns this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) keep_files: Option<bool>,
-    /// Hold responses, messages and acknowledgements until the files written before them are saved; `--sync=false` turns this off
+    /// Hold responses, messages and acknowledgements until the files written before them are saved. A new exclusive agent has this, and `--sync=false` turns it off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) sync: Option<bool>,
     /// Start from the last saves on another engine when the engine with the volumes has been down this long, such as 5m; 0 never does

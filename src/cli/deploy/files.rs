@@ -66,14 +66,20 @@ impl Deployment<'_> {
                     .directory = true;
             }
         }
-        let is_news = match spec.keeps_files() {
+        let mut stored = spec.clone();
+        if current.is_none() {
+            // A token that is scoped to a namespace may not read the version.
+            let status = self.lookup(self.context.client.cluster_status()).await;
+            stored.add_defaults(status.ok().flatten().map_or(u16::MAX, |status| status.version));
+        }
+        let is_news = match stored.keeps_files() {
             true => {
-                !current.is_some_and(|current| current.keeps_files() && current.is_sync() == spec.is_sync())
+                !current.is_some_and(|current| current.keeps_files() && current.is_sync() == stored.is_sync())
             }
-            false => spec.has_writable_code(),
+            false => stored.has_writable_code(),
         };
         if is_news {
-            eprintln!("{}", files::describe(spec));
+            eprintln!("{}", files::describe(&stored));
         }
         check_sync(spec)
     }
@@ -91,7 +97,7 @@ impl Deployment<'_> {
             if is_kept || files::may_have_volumes(spec) {
                 continue;
             }
-            if spec.is_sync() && !spec.has_state_dir() {
+            if spec.sync == Some(true) && !spec.has_state_dir() {
                 return Err(CliError::usage(
                     format!(
                         "agent `{}` cannot have `sync`: the files in its image are not saved",

@@ -215,7 +215,7 @@ impl PublicRequest {
 
     /// Adapts the headers of a response to the URL at which the caller sees the agent.
     fn publish(&self, response: &mut Response, port: u16) {
-        rules::remove(response.headers_mut(), OF_THE_GATEWAY);
+        rules::remove_from_response(response.headers_mut(), OF_THE_GATEWAY);
         self.publish_location(response, port);
         if self.prefix.is_empty() {
             return;

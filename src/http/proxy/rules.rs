@@ -19,6 +19,7 @@ use crate::{
 };
 
 pub(super) const CALLER: &str = "quorate-caller";
+const UNSAVED: &str = "quorate-unsaved";
 pub(super) const HOPS: &str = "quorate-hops";
 pub(super) const PREFIX: &str = "x-forwarded-prefix";
 
@@ -96,6 +97,15 @@ pub(super) fn remove(headers: &mut HeaderMap, list: &[&str]) {
     };
     for name in headers.keys().filter(is_listed).cloned().collect::<Vec<_>>() {
         headers.remove(name);
+    }
+}
+
+/// As [`remove`], but keeps the mark that a runner has put on a response that did not wait for a save.
+pub(super) fn remove_from_response(headers: &mut HeaderMap, list: &[&str]) {
+    let unsaved = headers.remove(UNSAVED);
+    remove(headers, list);
+    if let Some(value) = unsaved {
+        headers.insert(UNSAVED, value);
     }
 }
 
@@ -274,7 +284,7 @@ pub(super) fn answer_headers(
 
 /// Keeps an answer to `path` from acting beyond `prefix`. A URL with one of `hosts` means the target.
 pub(super) fn confine(headers: &mut HeaderMap, prefix: &str, path: &str, hosts: &[&str]) {
-    remove(headers, OF_THE_ORIGIN);
+    remove_from_response(headers, OF_THE_ORIGIN);
     sandbox(headers);
     // A client follows a redirection within the origin with its token, and with the same method and body.
     if let Some(location) = headers.remove(header::LOCATION) {

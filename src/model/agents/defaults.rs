@@ -64,6 +64,12 @@ const DEFAULTS: &[SafeDefault] = &[
         add: close_ports,
         inherit: |spec, current| current.publish.iter().for_each(|_| close_ports(spec)),
     },
+    SafeDefault {
+        since: 5,
+        flag: "--set sync_by_default=true",
+        add: |spec| spec.sync_by_default = spec.sync_by_default.or(Some(true)),
+        inherit: |spec, current| spec.sync_by_default = spec.sync_by_default.or(current.sync_by_default),
+    },
 ];
 
 fn close_ports(spec: &mut AgentSpec) {

@@ -2,24 +2,59 @@
 
 use crate::{AgentSpec, MountKind};
 
+/// The default of `files.logs`.
+const LOGS: &str = "*.log";
+
 impl AgentSpec {
     /// Whether the runner holds the agent's output until its files are saved.
+    ///
+    /// The default is not written into `sync`, because it must give way when the agent becomes `at_least_once`, for example. A spec
+    /// that asks for both is refused.
     pub fn is_sync(&self) -> bool {
-        self.sync == Some(true)
+        self.sync
+            .unwrap_or_else(|| self.has_default_sync() && self.why_sync_is_impossible().is_none())
     }
 
-    /// Why the spec cannot have `sync`. Call it after `files` and `sync` have been inherited from the current spec.
-    pub fn sync_obstacle(&self) -> Option<String> {
-        if !self.is_sync() {
-            return None;
+    fn has_default_sync(&self) -> bool {
+        self.sync_by_default == Some(true)
+    }
+
+    /// Whether its last save has everything that it has acknowledged. Otherwise its disk may have the only copy.
+    pub fn saves_all_acknowledged(&self) -> bool {
+        let container = self.container.as_ref();
+        let has_direct_callers = !self.published().is_empty()
+            || container.is_some_and(|one| !one.publish.is_empty() || !one.aliases.is_empty());
+        // Apply calls this, so the result must not change for a spec of cluster version 4.
+        self.is_sync() && !(has_direct_callers && self.has_default_sync())
+    }
+
+    /// The patterns of the files for which its output does not wait.
+    pub fn log_patterns(&self) -> Vec<&str> {
+        match self.files.as_ref().and_then(|files| files.logs.as_ref()) {
+            _ if !self.is_sync() => Vec::new(),
+            Some(listed) => listed.iter().map(String::as_str).collect(),
+            None => Vec::from_iter(self.has_default_sync().then_some(LOGS)),
         }
+    }
+
+    /// Why the spec cannot have the `sync` that it asks for. Call it after `files` and `sync` have been inherited from the current spec.
+    pub fn sync_obstacle(&self) -> Option<String> {
+        self.sync.filter(|is_on| *is_on)?;
+        Some(format!(
+            "agent `{}` cannot have `sync`: {}, or pass `--sync=false`",
+            self.name,
+            self.why_sync_is_impossible()?
+        ))
+    }
+
+    fn why_sync_is_impossible(&self) -> Option<String> {
         let mut mounts = self.mounts().iter();
         let unsaved = mounts.find(|one| {
             one.is_persistent() && !one.read_only && one.kind != MountKind::Host && !self.saves_volume(one)
         });
         let has_volumes = self.mounts().iter().any(|one| self.saves_volume(one))
             || self.container.as_ref().is_some_and(|one| one.keeps_image_volumes);
-        let why = if self.may_overlap() {
+        Some(if self.may_overlap() {
             "two copies of an `at_least_once` replica can run at once, and only one of them is saved; make it exclusive".into()
         } else if !self.has_saves() {
             "it keeps no files; pass `--keep-files` or `--state-dir`".into()
@@ -32,11 +67,7 @@ impl AgentSpec {
             "a service that runs from its image keeps only its volumes, and it has none; add one".into()
         } else {
             return None;
-        };
-        Some(format!(
-            "agent `{}` cannot have `sync`: {why}, or pass `--sync=false`",
-            self.name
-        ))
+        })
     }
 }
 
@@ -68,7 +99,10 @@ mod tests {
             (service(data, &["/data"]), Some("\"/data\" is not saved")),
             (service(json!([]), &[]), Some("it has none")),
         ] {
+            assert!(!spec(fields.clone()).is_sync());
+            fields["sync_by_default"] = json!(true);
             assert_eq!(spec(fields.clone()).sync_obstacle(), None);
+            assert_eq!(spec(fields.clone()).is_sync(), obstacle.is_none(), "{fields}");
             fields["sync"] = json!(true);
             let found = spec(fields).sync_obstacle();
             assert_eq!(found.is_some(), obstacle.is_some(), "{found:?}");
@@ -80,6 +114,23 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_new_agent_has_sync_and_a_stored_one_keeps_its_meaning() {
+        let created = |fields| {
+            let mut spec = spec(fields);
+            spec.add_defaults(5);
+            spec
+        };
+        let new = created(json!({}));
+        assert!(new.saves_all_acknowledged());
+        assert_eq!(new.log_patterns(), ["*.log"]);
+        assert!(!created(json!({"sync": false})).is_sync());
+        assert!(created(json!({"files": {"logs": []}})).log_patterns().is_empty());
+        assert!(spec(json!({"sync": true, "files": {}})).log_patterns().is_empty());
+        let published = created(json!({"publish": [80]}));
+        assert!(published.is_sync() && !published.saves_all_acknowledged());
     }
 
     #[test]

@@ -47,6 +47,11 @@ pub struct FilesPolicy {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub exclude: Vec<String>,
+    /// Files that are saved, but for which `sync` does not hold output, as the patterns of a `.gitignore` file. With `sync_by_default`,
+    /// the default is `["*.log"]`. No pattern matches a log that is named by a number, such as LevelDB's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 64)]
+    pub logs: Option<Vec<String>>,
     /// The paths of volumes that are not saved. They tie the project to its engine.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
@@ -68,6 +73,7 @@ named!(
         "image",
         "home",
         "exclude",
+        "logs",
         "exclude_volumes",
         "move_after_seconds",
         "prefer"
@@ -81,6 +87,7 @@ impl Default for FilesPolicy {
             image: None,
             home: None,
             exclude: Vec::new(),
+            logs: None,
             exclude_volumes: Vec::new(),
             move_after_seconds: None,
             prefer: BTreeMap::new(),
@@ -170,6 +177,7 @@ impl AgentSpec {
         match (&mut self.files, &current.files) {
             (Some(own), Some(theirs)) => {
                 own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds);
+                own.logs = own.logs.take().or_else(|| theirs.logs.clone());
                 own.inherit_choices(theirs);
             }
             (None, _) if self.handover == Handover::Cold => self.files.clone_from(&current.files),
@@ -182,7 +190,10 @@ impl AgentSpec {
         self.conflict_choices().next().is_some()
             || self.mentions_kept_image()
             || self.has_code_parts()
-            || self.files.iter().any(|files| files.home.is_some())
+            || self
+                .files
+                .iter()
+                .any(|files| files.home.is_some() || files.logs.is_some())
     }
 
     /// The part of `files` whose change restarts the process.
@@ -197,7 +208,8 @@ impl AgentSpec {
         };
         files.check_choices()?;
         for (field, list) in [
-            ("files.exclude", &files.exclude),
+            ("files.exclude", &files.exclude[..]),
+            ("files.logs", files.logs.as_deref().unwrap_or_default()),
             ("files.exclude_volumes", &files.exclude_volumes),
         ] {
             bounded(field, list.len(), MAX_ENTRIES)?;

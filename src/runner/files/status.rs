@@ -124,6 +124,6 @@ impl SaveStatus {
     /// With `sync` the save is the safer copy: it has all that was delivered, while a power cut can tear a file that the program
     /// rewrites without `fsync`. Output then need not wait for the local disk either.
     pub(crate) fn keeps_through_reboots(&self) -> bool {
-        !self.orders.borrow().spec.is_sync()
+        !self.orders.borrow().spec.saves_all_acknowledged()
     }
 }

@@ -292,8 +292,10 @@ impl State {
             Arc::make_mut(&mut spec).trust_prefix = current.trust_prefix;
         }
         // It does not change `sync` either.
-        if spec.sync != current.sync {
-            Arc::make_mut(&mut spec).sync = current.sync;
+        if (spec.sync, spec.sync_by_default) != (current.sync, current.sync_by_default) {
+            let spec = Arc::make_mut(&mut spec);
+            spec.sync = current.sync;
+            spec.sync_by_default = current.sync_by_default;
         }
         let mut spec = with_files_of(current, spec);
         // Nor does it end the history, which the next save would delete just when it is needed.

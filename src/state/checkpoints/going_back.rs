@@ -125,7 +125,7 @@ impl State {
         let spec = active.and_then(|one| self.spec_of(one));
         let sync_save = self
             .checkpoint(replica)
-            .filter(|_| spec.is_some_and(|spec| spec.is_sync()))
+            .filter(|_| spec.is_some_and(|spec| spec.saves_all_acknowledged()))
             .map(|latest| latest.version);
         let used = self.directory_use(replica);
         if (used.open_in, used.sync_save) != (open_in, sync_save) {

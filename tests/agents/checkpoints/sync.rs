@@ -32,7 +32,7 @@ impl Scene {
         stage.add_process("a").await;
         let (own, peer) = (Target::default(), Target::default());
         let app = json!({
-            "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600},
+            "checkpoint": {"directory": true, "every_seconds": 3600},
             "local_api": "loopback", "any_listener": true, "ports": [own.listen().await], "allow": {"send": ["app-peer"], "call": ["app-peer"]},
         });
         stage.deploy("app", IDLE, app).await;
@@ -150,14 +150,15 @@ async fn partial_output_and_a_reply_follow_a_save_of_the_writes_before_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_delivered_while_saves_fail_and_the_status_says_why() {
+async fn only_reads_are_answered_while_saves_fail_and_the_status_says_why() {
     let scene = Scene::new().await;
     let number = scene.hold_message().await;
     scene
         .inside("mkdir -p ~/.cache; head -c 5000000 /dev/urandom >~/.cache/video; mv ~/.cache/video .")
         .await;
     let calls = outputs(&number).map(|(path, body)| scene.post(path, body));
-    let (response, calls) = tokio::join!(scene.operator.get(APP, &[]), futures::future::join_all(calls));
+    let posted = async { Answer::of(scene.operator.send("POST", APP, &[], Body::empty()).await).await };
+    let (response, calls) = tokio::join!(posted, futures::future::join_all(calls));
     assert!(
         response.status == 504 && response.text.contains("withheld"),
         "{response:?}"
@@ -167,11 +168,20 @@ async fn nothing_is_delivered_while_saves_fail_and_the_status_says_why() {
     }
     assert!(!scene.peer.was_asked("/"));
     scene.stage.needs_attention("state_not_saved", "video").await;
+    let page = scene.operator.send("GET", APP, &[], Body::empty()).await;
+    assert!(
+        page.status() == 200 && page.headers().contains_key("quorate-unsaved"),
+        "{page:?}"
+    );
 
     scene.inside("rm video").await;
-    scene.operator.get(APP, &[]).await.seen();
     let acknowledged = scene.post("/v1/hub/ack", json!({"numbers": [number]})).await;
     assert_eq!(acknowledged.seen()["unknown"], json!([]));
+    let page = scene.operator.send("GET", APP, &[], Body::empty()).await;
+    assert!(
+        page.status() == 200 && !page.headers().contains_key("quorate-unsaved"),
+        "{page:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,8 +190,7 @@ async fn a_job_succeeds_only_if_its_files_are_saved() {
     stage.add_process("a").await;
     for (name, bytes, exit_code) in [("small", 1_000, Some(0)), ("large", 5_000_000, None)] {
         let script = format!("head -c {bytes} /dev/urandom >$QUORATE_STATE_DIR/result");
-        let fields =
-            json!({"kind": "job", "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600}});
+        let fields = json!({"kind": "job", "checkpoint": {"directory": true, "every_seconds": 3600}});
         stage.deploy(name, &script, fields).await;
         let job = stage.until(name, |job| job.state.is_terminal()).await;
         let replica = &job.replicas[0];
@@ -235,6 +244,25 @@ async fn sync_outlasts_updates_and_rollbacks_and_is_refused_where_it_cannot_hold
         .ok("agent deploy --name app --state-dir --sync=false -- sleep 1000")
         .await;
     assert!(!is_sync().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_gives_way_while_a_spec_cannot_have_it() {
+    let stage = Stage::with_processes(&["a"]).await;
+    for (line, is_sync) in [
+        ("agent deploy --name app -- sleep 1000", true),
+        ("agent update app --at-least-once", false),
+        ("agent rollback app", true),
+        ("agent update app --sync=false", false),
+        ("agent deploy --name app -- sleep 1001", false),
+    ] {
+        stage.ok(line).await;
+        assert_eq!(
+            stage.client.agent("app").await.unwrap().spec.is_sync(),
+            is_sync,
+            "{line}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

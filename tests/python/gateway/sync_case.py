@@ -1,4 +1,4 @@
-"""Checks the promise of `--sync` with `agents/notes`: when a client has an answer, the newest save has the write before it."""
+"""Checks the promise of `sync` with `agents/notes`: when a client has an answer, the newest save has the write before it."""
 
 import os
 import subprocess
@@ -13,7 +13,7 @@ NOTES = ("one", "two", "three")
 
 def deploy_notes(test: GatewayTest, agent: str, protocol: str) -> None:
     command = [test.python("mcp2"), "notes.py", protocol]
-    test.cluster.cli("deploy", str(HERE / "agents/notes"), "--name", agent, "--expose", protocol, "--sync", "--", *command)
+    test.cluster.cli("deploy", str(HERE / "agents/notes"), "--name", agent, "--expose", protocol, "--", *command)
 
 
 def assert_answers_follow_saves(test: GatewayTest, agent: str, ask: Callable[[str], str]) -> None:

@@ -116,6 +116,8 @@ impl Stage {
         ]);
         spec["env"]["PATH"] = json!(PATH);
         spec["env"]["STAGE"] = json!(self.dir);
+        // Only the part about `sync` measures it.
+        spec["sync"] = json!(spec["sync"] == true);
         let replicas = spec["replicas"].as_u64().unwrap_or(1);
         self.api.deploy_agent(&serde_json::from_value(spec)?).await?;
         let limit = Duration::from_secs(30 + replicas);

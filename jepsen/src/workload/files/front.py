@@ -21,6 +21,8 @@ class Handler(BaseHTTPRequestHandler):
                 target.request(self.command, f"/{path}", upload)
                 response = target.getresponse()
                 status, body = response.status, response.read()
+                if response.getheader("Quorate-Unsaved"):
+                    status, body = 500, b"the agent's saves fail"
         except (OSError, HTTPException) as error:
             status, body = 500, f"the link failed: {error!r}".encode()
         self.send_response_only(status)

@@ -2,8 +2,8 @@
 //!
 //! Faults that strike only managers restore nothing. So each agent is moved at the end, which reads back the saves of the whole run.
 //!
-//! `files-sync` gives the agents `sync`, and adds one that stores durable messages. `files-link` gives them `sync` too, and
-//! its clients reach them only through the links of a stateless agent.
+//! `files` turns `sync` off. `files-sync` has the default settings, and adds an agent that stores durable messages. So has
+//! `files-link`, whose clients reach the agents only through the links of a stateless one.
 
 mod messages;
 mod visitor;
@@ -100,8 +100,8 @@ fn spec(agent: &str, program: &Path, sync: bool) -> Result<AgentSpec, serde_json
         "name": agent, "command": "sh", "args": ["-c", script, program],
         "expose": {"protocol": "http"}, "checkpoint": {"directory": true}, "constraints": CONSTRAINT,
     });
-    if sync {
-        spec["sync"] = json!(true);
+    if !sync {
+        spec["sync"] = json!(false);
     }
     if agent == CONSUMER {
         spec["local_api"] = json!("loopback");
@@ -138,7 +138,7 @@ async fn deploy_project(ctx: &WorkloadContext, agent: &str, sync: bool) -> Resul
     let urls = Vec::from_iter(ctx.endpoints.iter().map(|one| one.url.as_str())).join(",");
     let output = tokio::process::Command::new(fs::canonicalize(&ctx.product)?)
         .args(["deploy", agent, "--no-wait", "--expose", "http"])
-        .args(sync.then_some("--sync"))
+        .args((!sync).then_some("--sync=false"))
         .args(["--constraints", CONSTRAINT, "--", "sh", "-c", &script])
         .current_dir(&home)
         .env_clear()

@@ -43,6 +43,11 @@ pub(super) struct Visitor<'a> {
 
 async fn send(request: RequestBuilder) -> Result<Value> {
     let response = request.send().await?;
+    // Such a response confirms none of the rows that it lists.
+    ensure!(
+        !response.headers().contains_key("quorate-unsaved"),
+        "the agent's saves fail"
+    );
     let (status, text) = (response.status(), response.text().await?);
     ensure!(status.is_success(), "{status}: {text:.300}");
     Ok(serde_json::from_str(&text)?)

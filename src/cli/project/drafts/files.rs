@@ -112,6 +112,7 @@ pub(crate) fn describe(spec: &AgentSpec) -> String {
         }
         let risk = match spec.is_sync() {
             true => "its responses and messages wait until those files are saved",
+            false if spec.may_overlap() => "if its machine dies, the last second or so can be lost",
             false => "if its machine dies, the last second or so can be lost; --sync prevents that",
         };
         return format!("agent {name} keeps the files that it writes {code}in its private home; {risk}");

@@ -157,8 +157,8 @@ pub(crate) fn about_allowed_hosts(sources: &Sources<'_>, url: &str) {
 
 /// A website without state has no reason to stop when the managers are unreachable.
 pub(crate) fn availability_hint(spec: &AgentSpec) -> Option<String> {
-    // An agent with `sync` has files that matter, and cannot have `at_least_once`.
-    let has_state = spec.checkpoint.is_some() || spec.keyed || spec.is_sync();
+    // An agent that asks for `sync` has files that matter, and cannot have `at_least_once`.
+    let has_state = spec.checkpoint.is_some() || spec.keyed || spec.sync == Some(true);
     let is_website = spec.exposed_as() == Some(ExposeProtocol::Http);
     let files = if spec.keeps_files() {
         " --keep-files=false"

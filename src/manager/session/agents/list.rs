@@ -4,7 +4,10 @@
 //! A list is updated from the placements that the state's journal names. All placements are read for the first list, and
 //! whenever the journal cannot tell what has changed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use crate::{
     consensus::MAX_PROPOSAL_BYTES,
@@ -182,10 +185,14 @@ impl Lists {
             let Some(spec) = state.agent(agent).and_then(|agent| agent.spec_of(generation)) else {
                 continue;
             };
-            let Some(spec) = secret_env::resolved(spec, state, keyring) else {
+            let Some(mut spec) = secret_env::resolved(spec, state, keyring) else {
                 self.lacks_spec = true;
                 continue;
             };
+            // During an upgrade, a runner of 0.4.0 would ignore `sync_by_default`.
+            if spec.sync.is_none() && spec.is_sync() {
+                Arc::make_mut(&mut spec).sync = Some(true);
+            }
             let inputs: Vec<InputKey> = spec.inputs().map(|(key, _)| key).collect();
             for key in &inputs {
                 if self.input_uses.acquire(key.clone()) {

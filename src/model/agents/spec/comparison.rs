@@ -36,6 +36,7 @@ impl AgentSpec {
             bundles: self.bundles.clone(),
             files: self.files.clone(),
             sync: self.sync,
+            sync_by_default: self.sync_by_default,
             last_deploy: self.last_deploy.clone(),
             trust_prefix: self.trust_prefix,
             ..other.clone()
@@ -50,6 +51,7 @@ impl AgentSpec {
             && self.conflict_choices().eq(other.conflict_choices())
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()
+            && self.log_patterns() == other.log_patterns()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.
             && self.expose.is_some() == other.expose.is_some()

@@ -218,8 +218,13 @@ pub struct AgentSpec {
     pub at_most_once: bool,
     /// Holds each response, message, acknowledgement and job result until the files that were written before it are saved. The
     /// program's own outgoing connections and published ports are not held. An update or a rollback that omits it leaves it unchanged.
+    /// If it is unset, `sync_by_default` decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<bool>,
+    /// While `sync` is unset, the agent has it whenever it is exclusive and its files are saved. The managers turn this on for a new
+    /// agent, and an update or a rollback that omits it leaves it unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_by_default: Option<bool>,
     /// Tells the next deployment which settings came from flags and updates. `quorate deploy`, `agent deploy` and `apply` set this
     /// field. An update that omits it leaves it unchanged, and viewers do not see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -300,6 +305,7 @@ named!(
         "files",
         "at_most_once",
         "sync",
+        "sync_by_default",
         "last_deploy",
         "trust_prefix",
         "publish",
@@ -349,6 +355,7 @@ impl AgentSpec {
         if self.mentions_files_of_v5()
             || self.last_deploy.is_some()
             || self.trust_prefix.is_some()
+            || self.sync_by_default.is_some()
             || self.mentions_ports_of_v5()
             || self.retry.as_ref().is_some_and(|retry| retry.is_by_kind())
         {

@@ -42,6 +42,7 @@ impl AgentSpec {
                 .exclude
                 .iter()
                 .chain(&files.exclude_volumes)
+                .chain(files.logs.iter().flatten())
                 .chain(files.prefer.keys())
         });
         args + env

@@ -9,7 +9,7 @@ use std::{
 use nix::sys::statfs::{
     BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, fstatfs, statfs,
 };
-use rustix::fs::{AtFlags, StatxFlags, major, minor, statx};
+use rustix::fs::{AtFlags, Statx, StatxFlags, major, minor, statx};
 
 /// `nix` lacks this constant with musl.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
@@ -44,6 +44,13 @@ impl FileSystems {
             all.keeps_pages_writable |= kind.is_none_or(|kind| !protecting.contains(&kind));
         }
         all
+    }
+
+    /// Whether the first write through a new mapping gives a file another change time, from this machine's clock. `found` must have
+    /// been asked for `DIOALIGN`; see [`may_be_in_memory`].
+    pub(crate) fn stamps_mapped_writes(self, found: &Statx) -> bool {
+        !self.keeps_pages_writable
+            && (!self.closes_early || found.stx_mask & StatxFlags::DIOALIGN.bits() != 0)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Finds the files that may have changed: [`watch`] collects inotify's events, and [`usage`] finds the writes that raise none.
 
 pub(crate) mod file_system;
+pub(crate) mod recent;
 pub(crate) mod threads;
+pub(crate) mod tick;
 pub(crate) mod usage;
 pub(crate) mod watch;
 
@@ -14,6 +16,8 @@ pub(crate) enum Check {
     Restored,
     /// A file is read if its stamp has changed.
     Stamp,
+    /// The file was closed, so a mapping may have ended. It is read once, and after later closes only if its stamp has changed.
+    Closed,
     /// As `Content`, but no change is expected.
     Audit,
     /// Every file is read.

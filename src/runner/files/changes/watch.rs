@@ -4,7 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    ffi::{OsStr, OsString},
+    ffi::OsStr,
     fs::File,
     io,
     mem::{self, MaybeUninit},
@@ -22,7 +22,10 @@ use nix::poll::{PollFd, PollFlags, poll};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use tokio::sync::Notify;
 
-use super::Check;
+use super::{
+    Check,
+    recent::{Name, Recent},
+};
 
 /// With more changed names than this, a directory is scanned instead.
 const MAX_NAMES: usize = 50_000;
@@ -43,12 +46,13 @@ struct Shared {
     /// Each watch descriptor with its subscribers. Two placements of a replica may briefly watch the same directory.
     watches: BTreeSet<(i32, u64)>,
     events: HashMap<u64, Events>,
+    recent: HashMap<u64, Recent>,
     last_id: u64,
 }
 
 #[derive(Default)]
 struct Events {
-    names: HashMap<(i32, OsString), Check>,
+    names: HashMap<Name, Check>,
     has_overflowed: bool,
     /// When the first and the last of them were read.
     times: Option<(Instant, Instant)>,
@@ -57,7 +61,7 @@ struct Events {
 
 impl Events {
     /// `None` stands for events that were lost.
-    fn add(&mut self, event: Option<((i32, OsString), Check)>, now: Instant) {
+    fn add(&mut self, event: Option<(Name, Check)>, now: Instant) {
         self.written.notify_one();
         self.times = Some((self.times.map_or(now, |(first, _)| first), now));
         match event.filter(|_| self.names.len() < MAX_NAMES) {
@@ -77,10 +81,12 @@ impl Watcher {
         shared.last_id += 1;
         let id = shared.last_id;
         shared.events.insert(id, Events::default());
+        shared.recent.insert(id, Recent::default());
         Subscription {
             watcher: self.clone(),
             id,
-            paths: HashMap::new(),
+            paths: imbl::HashMap::new(),
+            added: 0,
             descriptors: BTreeMap::new(),
             unwatched: BTreeSet::new(),
         }
@@ -102,7 +108,8 @@ impl Watcher {
         };
         // A file is closed only after its last mapping, whose writes raise no event.
         let written = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::ATTRIB;
-        let flags = written | WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+        let moved = WatchFlags::DELETE | WatchFlags::MOVE | WatchFlags::DELETE_SELF | WatchFlags::MOVE_SELF;
+        let flags = written | moved | WatchFlags::CREATE | WatchFlags::OPEN;
         // The agent could replace a part of the directory's own path with a link.
         let descriptor = inotify::add_watch(&instance, format!("/proc/self/fd/{}", dir.as_raw_fd()), flags)?;
         shared.watches.insert((descriptor, subscriber));
@@ -148,18 +155,55 @@ impl Shared {
             && let Ok(event) = reader.next()
         {
             left = left.saturating_sub(1);
-            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
+            let flags = event.events();
+            if flags.contains(ReadFlags::QUEUE_OVERFLOW) {
                 self.events.values_mut().for_each(|events| events.add(None, now));
+                self.recent.values_mut().for_each(|recent| recent.forget(now));
             }
+            if flags == ReadFlags::OPEN | ReadFlags::ISDIR {
+                continue;
+            }
+            let name = event.file_name().map_or(&[][..], |name| name.to_bytes());
+            let name = (event.wd(), OsStr::from_bytes(name).to_owned());
             // The parent of a directory reports what happens to the directory itself.
-            let Some(name) = event.file_name() else { continue };
-            let is_mode = event.events() == ReadFlags::ATTRIB | ReadFlags::ISDIR;
-            let check = if is_mode { Check::Mode } else { Check::Content };
+            let check = check_after(flags).filter(|_| !name.1.is_empty());
             for id in subscribers(&self.watches, event.wd()) {
-                let name = (event.wd(), OsStr::from_bytes(name.to_bytes()).to_owned());
-                self.events.entry(id).or_default().add(Some((name, check)), now);
+                self.recent.entry(id).or_default().add(&name, flags, now);
+                if let Some(check) = check {
+                    self.events
+                        .entry(id)
+                        .or_default()
+                        .add(Some((name.clone(), check)), now);
+                }
             }
         }
+    }
+}
+
+fn check_after(flags: ReadFlags) -> Option<Check> {
+    match flags {
+        ReadFlags::OPEN => None,
+        ReadFlags::CLOSE_WRITE => Some(Check::Closed),
+        _ if flags == ReadFlags::ATTRIB | ReadFlags::ISDIR => Some(Check::Mode),
+        _ => Some(Check::Content),
+    }
+}
+
+/// Where each watched directory was last found.
+pub(crate) type Directories = imbl::HashMap<i32, Arc<Path>>;
+
+/// Reads the recent events of a subscription, without taking them.
+pub(crate) struct Observer {
+    watcher: Arc<Watcher>,
+    id: u64,
+}
+
+impl Observer {
+    /// Calls `read` with the events of all system calls that have returned, unless the subscription has ended. It must be quick.
+    pub(crate) fn with_recent<T>(&self, read: impl FnOnce(&mut Recent) -> T) -> Option<T> {
+        let mut shared = self.watcher.lock();
+        shared.drain();
+        shared.recent.get_mut(&self.id).map(read)
     }
 }
 
@@ -167,8 +211,9 @@ impl Shared {
 pub(crate) struct Subscription {
     watcher: Arc<Watcher>,
     id: u64,
-    /// Where each watched directory was last found.
-    paths: HashMap<i32, Arc<Path>>,
+    paths: Directories,
+    /// How many directories have got a watch.
+    added: u64,
     descriptors: BTreeMap<Arc<Path>, i32>,
     unwatched: BTreeSet<Arc<Path>>,
 }
@@ -184,6 +229,10 @@ impl Subscription {
             self.unwatched.insert(path.clone());
             return;
         };
+        if self.descriptors.get(path) == Some(&descriptor) {
+            return;
+        }
+        self.added += 1;
         // A renamed directory keeps its descriptor, which must outlive the removal of its old path.
         if let Some(old) = self.paths.insert(descriptor, path.clone()) {
             self.descriptors.remove(&old);
@@ -207,6 +256,22 @@ impl Subscription {
         }
     }
 
+    pub(crate) fn observer(&self) -> Observer {
+        Observer {
+            watcher: self.watcher.clone(),
+            id: self.id,
+        }
+    }
+
+    pub(crate) fn directories(&self) -> Directories {
+        self.paths.clone()
+    }
+
+    /// A number that grows whenever a directory gets a watch.
+    pub(crate) fn added(&self) -> u64 {
+        self.added
+    }
+
     /// Whether every directory has a watch.
     pub(crate) fn is_complete(&self) -> bool {
         self.unwatched.is_empty()
@@ -227,6 +292,7 @@ impl Subscription {
         let events = {
             let mut shared = self.watcher.lock();
             shared.drain();
+            shared.recent.entry(self.id).or_default().taken = Some(Instant::now());
             mem::take(shared.events.entry(self.id).or_default())
         };
         let named = events.names.into_iter();
@@ -244,6 +310,8 @@ impl Drop for Subscription {
         self.paths
             .keys()
             .for_each(|descriptor| self.watcher.remove(*descriptor, self.id));
-        self.watcher.lock().events.remove(&self.id);
+        let mut shared = self.watcher.lock();
+        shared.events.remove(&self.id);
+        shared.recent.remove(&self.id);
     }
 }

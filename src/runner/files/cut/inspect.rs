@@ -17,7 +17,7 @@ use std::{
 
 use super::Tracker;
 use crate::{
-    files::changes::{Check, usage::Mapping},
+    files::changes::{Check, tick::Tick, usage::Mapping},
     process::shims::Shims,
 };
 
@@ -27,8 +27,11 @@ impl Tracker {
         self.inspected = Instant::now();
         let (scanner, shims) = (&mut self.scanner, shims.map(Shims::all).unwrap_or_default());
         scanner.inspected = SystemTime::now();
+        scanner.tick = (!self.file_systems.keeps_pages_writable).then(Tick::now);
         let usage = self.usage.renew(&scanner.roots(), shims);
         let before = mem::replace(&mut self.usage, usage);
+        self.findings.add(&before);
+        self.findings.add(&self.usage);
         self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();
         if before.is_unknown || self.usage.is_unknown {
             scanner.mark_all(Check::Content);

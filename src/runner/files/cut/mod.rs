@@ -6,10 +6,12 @@
 //! 3. Otherwise read the newly dirty files, and repeat while that gets cheaper.
 //! 4. If the program is too busy for that, or can write without events, pause its processes and read those files once more.
 //!
-//! [`inspect`] finds the writes that raise no event, and [`rewrites`] delays a cut while a file is half written.
+//! [`inspect`] finds the writes that raise no event, and [`rewrites`] delays a cut while a file is half written. After a cut,
+//! [`baseline`] can usually tell without another one that nothing has changed.
 //!
 //! Everything here blocks.
 
+mod baseline;
 pub(crate) mod draft;
 pub(crate) mod freeze;
 mod inspect;
@@ -18,29 +20,33 @@ pub(crate) mod pauses;
 mod rewrites;
 pub(crate) mod scan;
 mod spool;
+mod sweeps;
 
 use std::{
     collections::BTreeSet,
     path::Path,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use self::{
+    baseline::{Baseline, Findings, Lookout},
     draft::Draft,
     freeze::Frozen,
     limits::Survey,
     pauses::Pauses,
     rewrites::{Rewrites, has_emptied_file},
     scan::{ScanError, Scanner},
+    sweeps::{AUDIT_EVERY, SMALL_TREE},
 };
 use crate::{
     files::{
         changes::{Check, file_system::FileSystems, usage::Usage, watch::Watcher},
         kept::scope::{Scope, decides_cache},
+        sync::Witness,
     },
     process::shims::Shims,
-    save_format::{Entry, Tree},
+    save_format::Tree,
 };
 
 /// The most scans of one cut without a pause, and during a pause.
@@ -53,15 +59,10 @@ const CHEAP_BYTES: u64 = 256 << 10;
 /// While no pause is allowed, a cut is tried only if the directory has been quiet for this long.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// A write through a short-lived hard link raises no event for the file's other names. So each scan of a directory up to this size
-/// compares all stamps. A larger one is swept after it has changed, in 1 % of the time.
-const SMALL_TREE: usize = 128;
-const SWEEP_FACTOR: u32 = 100;
-
-/// All files are compared this often, in case a write has escaped everything else. A step is short, so that saves continue.
-const AUDIT_EVERY: Duration = Duration::from_secs(6 * 3600);
-const AUDIT_STEP_BYTES: u64 = 32 << 20;
-const AUDIT_STEP_FILES: usize = 1000;
+/// Logs are read in a tenth of the time, within these bounds on the interval.
+const LOGS_FACTOR: u32 = 10;
+const MIN_LOGS_INTERVAL: Duration = Duration::from_millis(400);
+const MAX_LOGS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +107,12 @@ pub(crate) struct Tracker {
     /// When the next step of the audit is due, and the path after which it continues.
     pub audit: (Instant, Arc<Path>),
     was_too_large: bool,
+    /// When a cut reads the logs again.
+    pub logs_due: Instant,
+    findings: Findings,
+    /// That of the last cut, until the managers have confirmed it.
+    baseline: Option<Baseline>,
+    lookout: Arc<Lookout>,
 }
 
 impl Tracker {
@@ -134,8 +141,13 @@ impl Tracker {
         if !is_restored || scanner.scan().is_err() {
             scanner.mark_all(Check::Content);
         }
+        let file_systems = FileSystems::of(&scanner.roots());
         Self {
-            file_systems: FileSystems::of(&scanner.roots()),
+            file_systems,
+            logs_due: now,
+            findings: Findings::new(&scanner),
+            baseline: None,
+            lookout: Arc::new(Lookout::new(&scanner, file_systems)),
             scanner,
             urgency: Urgency::Routine,
             unsaved_since: None,
@@ -174,6 +186,7 @@ impl Tracker {
         is_dirty
             || has_run
             || self.rewrites.is_waiting()
+            || self.scanner.has_deferred_logs() && now >= self.logs_due
             || !self.scanner.watch.is_complete()
             || self.needs_sweep && now >= self.next_sweep
             || now >= self.audit.0
@@ -204,9 +217,15 @@ impl Tracker {
         }
     }
 
+    /// Answers for the directory between cuts, for as long as this tracker exists.
+    pub(crate) fn witness(&self) -> Weak<dyn Witness> {
+        Arc::<Lookout>::downgrade(&self.lookout)
+    }
+
     /// Records that the last cut is now the latest save.
     pub(crate) fn commit(&mut self) {
         self.scanner.draft.commit();
+        self.publish_baseline();
         (self.unsaved_since, self.scanner.missed) = (None, 0);
     }
 
@@ -215,6 +234,7 @@ impl Tracker {
     /// # Errors
     /// Why the directory cannot be saved, for the replica's reason.
     pub(crate) fn cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, String> {
+        self.baseline = None;
         let excess = |scanner: &Scanner| Survey::of(scanner).excess();
         // Each retry would otherwise read and copy gigabytes.
         if self.was_too_large
@@ -235,7 +255,12 @@ impl Tracker {
         }
         if matches!(cut, Ok(Cut::Taken(_) | Cut::Unchanged)) {
             self.rewrites.finish(&self.usage);
+            self.baseline = self.take_baseline();
         }
+        if matches!(cut, Ok(Cut::Unchanged)) {
+            self.publish_baseline();
+        }
+        self.publish_watches();
         self.was_too_large = matches!(cut, Err(ScanError::TooLarge));
         if matches!(cut, Err(_) | Ok(Cut::Unchanged)) {
             self.scanner.discard();
@@ -250,6 +275,10 @@ impl Tracker {
 
     fn try_cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, ScanError> {
         let silent_since = self.inspected;
+        self.findings = Findings::new(&self.scanner);
+        let began = Instant::now();
+        let reads_logs = shims.is_none() || began >= self.logs_due;
+        self.scanner.defer_logs(!reads_logs);
         self.mark_audit_step();
         self.inspect(shims);
         self.mark_suspects();
@@ -261,6 +290,11 @@ impl Tracker {
         if shims.is_none() || self.needs_sweep && Instant::now() >= self.next_sweep {
             self.sweep()?;
         }
+        if reads_logs {
+            let interval = (began.elapsed() * LOGS_FACTOR).clamp(MIN_LOGS_INTERVAL, MAX_LOGS_INTERVAL);
+            self.logs_due = Instant::now() + interval;
+        }
+        self.scanner.defer_logs(shims.is_some());
         if !self.scanner.draft.has_changes() && !is_forced {
             // The scan misses data that has moved to another file since the drain, as in a rename or a database's checkpoint.
             if self.urgency != Urgency::Routine && !planted!(NoSecondDrain) {
@@ -356,8 +390,7 @@ impl Tracker {
         // A busy log that is not saved must not cause pauses.
         paths.retain(|(path, _)| {
             let is_in_cache = path.parent().is_some_and(|dir| self.scanner.caches.contains(dir));
-            let is_excluded = |is_dir| self.scanner.scope.excludes(path, is_dir);
-            (!is_in_cache || decides_cache(path)) && !(is_excluded(false) && is_excluded(true))
+            (!is_in_cache || decides_cache(path)) && !self.scanner.scope.ignores(path)
         });
         paths
             .into_iter()
@@ -367,50 +400,5 @@ impl Tracker {
             self.needs_sweep = true;
         }
         now
-    }
-
-    fn scan(&mut self) -> Result<u64, ScanError> {
-        if self.needs_sweep && self.scanner.draft.tree().totals().entries < self.small_tree {
-            self.needs_sweep = false;
-            self.scanner.mark_all(Check::Stamp);
-        }
-        self.scanner.scan()
-    }
-
-    fn sweep(&mut self) -> Result<(), ScanError> {
-        let began = Instant::now();
-        self.scanner.mark_all(Check::Stamp);
-        self.scanner.scan()?;
-        (self.needs_sweep, self.next_sweep) = (false, began + began.elapsed() * SWEEP_FACTOR);
-        Ok(())
-    }
-
-    fn mark_audit_step(&mut self) {
-        if Instant::now() < self.audit.0 {
-            return;
-        }
-        let files = self
-            .scanner
-            .draft
-            .tree()
-            .after(&self.audit.1)
-            .filter(|(_, entry)| matches!(entry, Entry::File(_)));
-        let (mut step, mut bytes) = (Vec::new(), 0);
-        for (path, entry) in files.take(AUDIT_STEP_FILES) {
-            step.push(path.clone());
-            bytes += entry.size();
-            if bytes >= AUDIT_STEP_BYTES {
-                break;
-            }
-        }
-        match step.last() {
-            Some(last) => self.audit.1 = last.clone(),
-            // The sweep finds entries that the tree lacks.
-            None => {
-                (self.audit, self.needs_sweep) = ((Instant::now() + AUDIT_EVERY, Path::new("").into()), true)
-            }
-        }
-        step.into_iter()
-            .for_each(|path| self.scanner.mark(path, Check::Audit));
     }
 }

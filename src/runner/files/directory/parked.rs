@@ -49,6 +49,7 @@ impl ParkedTrackers {
         let parked = self.lock().remove(&replica)?;
         let has_same_scope = parked.spec.bundles == spec.bundles
             && parked.spec.files == spec.files
+            && parked.spec.log_patterns() == spec.log_patterns()
             && parked.spec.checkpoint == spec.checkpoint
             && parked.spec.user == spec.user
             && spec.container.is_none();

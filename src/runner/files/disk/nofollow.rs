@@ -21,7 +21,7 @@ use crate::model::save::MAX_SAVE_ENTRIES;
 pub(crate) struct Stamp {
     pub inode: u64,
     pub size: u64,
-    changed: Duration,
+    pub changed: Duration,
 }
 
 impl Stamp {

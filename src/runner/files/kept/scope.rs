@@ -53,6 +53,7 @@ pub(crate) struct Scope {
     files: Option<PathBuf>,
     volumes: Vec<Volume>,
     excluded: Option<Gitignore>,
+    logs: Option<Gitignore>,
     /// It is empty if the code is not laid over a bundle, and is then saved as it is.
     index: Index,
     code: Option<Code>,
@@ -74,6 +75,15 @@ fn is_numbered_log(path: &Path) -> bool {
     number.is_some_and(|number| number.len() >= 6 && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
+fn matcher<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Option<Gitignore> {
+    let mut builder = GitignoreBuilder::new("");
+    for pattern in patterns {
+        // Git also ignores a pattern that it cannot parse, and matching too little is the safe side.
+        _ = builder.add_line(None, pattern);
+    }
+    builder.build().ok()
+}
+
 impl Scope {
     /// The scope of a replica whose directories in `entry` are prepared. Blocks.
     pub(crate) fn of(
@@ -81,15 +91,14 @@ impl Scope {
         entry: &Path,
         bundle: impl Fn(BundleId) -> PathBuf,
     ) -> io::Result<Self> {
+        let logs = matcher(spec.log_patterns());
         let Some(policy) = spec.files_policy() else {
-            return Ok(Self::default());
+            return Ok(Self {
+                logs,
+                ..Self::default()
+            });
         };
-        let (files, mut excluded) = (entry.canonicalize()?.join(FILES), GitignoreBuilder::new(""));
-        // Git also ignores a pattern that it cannot parse, and saving too much is the safe side.
-        policy
-            .exclude
-            .iter()
-            .for_each(|pattern| _ = excluded.add_line(None, pattern));
+        let files = entry.canonicalize()?.join(FILES);
         let index = match entry.join(COMPLETE).try_exists()? {
             true => Index::read(&Dir::open(&files)?)?,
             false => Index::default(),
@@ -105,7 +114,8 @@ impl Scope {
             image_dirs,
             files: Some(files),
             volumes: Volume::all_saved(spec)?,
-            excluded: excluded.build().ok(),
+            excluded: matcher(policy.exclude.iter().map(String::as_str)),
+            logs,
             code: spec.bundles.as_deref().map(|bundles| Code::of(bundles, bundle)),
             index,
             kept: spec.kept_files().to_vec(),
@@ -217,6 +227,34 @@ impl Scope {
             .filter(|matched| !matched.is_none());
         self.original(path) == Some(&Original::Packages)
             || matched.map_or_else(|| self.has_cache_name(path), |matched| matched.is_ignore())
+    }
+
+    /// Whether nothing with this path is saved, whatever its type.
+    pub(crate) fn ignores(&self, path: &Path) -> bool {
+        self.excludes(path, false) && self.excludes(path, true)
+    }
+
+    /// Whether a file is one of `files.logs`, for which output does not wait.
+    pub(crate) fn is_log(&self, path: &Path) -> bool {
+        let Some(logs) = self.logs.as_ref().filter(|logs| !logs.is_empty()) else {
+            return false;
+        };
+        // A pattern is relative to the code, the home, a volume or the state directory.
+        let in_place = || self.places().find_map(|(name, _)| path.strip_prefix(name).ok());
+        let inner = below(path, CODE).or_else(|| below(path, HOME)).or_else(in_place);
+        // Stores number their write-ahead logs, with any count of digits.
+        let is_numbered = path
+            .file_stem()
+            .is_none_or(|stem| stem.as_encoded_bytes().iter().all(u8::is_ascii_digit));
+        !is_numbered && logs.matched(inner.unwrap_or(path), false).is_ignore()
+    }
+
+    /// The path at which the runner finds an entry. `root` is the state directory.
+    pub(crate) fn absolute(&self, root: &Path, path: &Path) -> PathBuf {
+        let mut names = path.iter();
+        let mut absolute = root.join(self.locate(names.next().unwrap_or_default().as_ref()));
+        absolute.extend(names);
+        absolute
     }
 
     /// Whether an entry has the name of a well-known cache.

@@ -6,7 +6,7 @@
 use std::{
     io, mem,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -21,6 +21,7 @@ use crate::{
         disk::DIR,
         kept::scope::Scope,
         store::marker::Marker,
+        sync::Witness,
     },
     model::{AgentSpec, Checkpoint},
     process::shims::Shims,
@@ -154,6 +155,11 @@ impl Saver {
     /// Notified at the first write after a cut.
     pub(crate) fn written(&self) -> Option<Arc<Notify>> {
         self.tracked.as_ref()?.1.scanner.watch.written()
+    }
+
+    /// See [`Tracker::witness`].
+    pub(crate) fn witness(&self) -> Option<Weak<dyn Witness>> {
+        Some(self.tracked.as_ref()?.1.witness())
     }
 
     /// See [`Tracker::note`].

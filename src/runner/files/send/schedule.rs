@@ -273,6 +273,7 @@ impl Schedule {
             self.sender.open_directory(&mut saver, order).await?;
         }
         let (barrier, is_last) = (self.status.barrier(), shims.is_none());
+        barrier.set_witness(saver.witness());
         let attempt = Attempt {
             is_awaited: barrier.is_awaited(),
             parent,

@@ -60,7 +60,7 @@ pub(crate) struct Marker {
     /// The parts of the spec that decide where the files are. See [`layout_of`].
     #[serde(default)]
     pub layout: String,
-    /// Whether its process had `sync`.
+    /// Whether all output of its process waited for saves.
     #[serde(default)]
     pub is_held: bool,
 }
@@ -108,7 +108,7 @@ impl Marker {
                 agent: order.spec.name.clone(),
             }),
             layout: layout_of(order),
-            is_held: order.spec.is_sync(),
+            is_held: order.spec.saves_all_acknowledged(),
             ..Self::default()
         }
     }

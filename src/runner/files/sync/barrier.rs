@@ -1,12 +1,16 @@
 //! Lets tasks wait until a process's earlier writes are saved, and wakes the loop that saves them.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
 
+use super::Witness;
 use crate::connection::reason::not_saved;
 
 /// The longest wait for a save. An election and a new session fit in.
@@ -24,6 +28,7 @@ struct Progress {
     delay: Option<String>,
     /// Set once no more saves follow: whether the last one has all writes.
     ended: Option<bool>,
+    witness: Option<Weak<dyn Witness>>,
 }
 
 impl Progress {
@@ -82,6 +87,41 @@ impl Barrier {
             });
             Err(not_saved(&why))
         })
+    }
+
+    pub(crate) fn set_witness(&self, witness: Option<Weak<dyn Witness>>) {
+        self.progress.send_if_modified(|progress| {
+            progress.witness = witness;
+            false
+        });
+    }
+
+    /// The next process may use the same witness for a directory that lacks this one's writes.
+    fn witness(&self) -> Option<Arc<dyn Witness>> {
+        let progress = self.progress.borrow();
+        progress
+            .witness
+            .as_ref()
+            .filter(|_| progress.ended.is_none())?
+            .upgrade()
+    }
+
+    /// Whether all writes so far are known to be saved, so that there is no need to wait.
+    pub(crate) fn is_saved(&self) -> bool {
+        // The first save of a process also tells the managers where its files are.
+        let has_saved = self.progress.borrow().saved.is_some();
+        has_saved && self.witness().is_some_and(|witness| witness.is_saved())
+    }
+
+    /// See [`Witness::is_unchanged_since`].
+    pub(crate) fn is_unchanged_since(&self, since: Instant) -> bool {
+        self.witness()
+            .is_some_and(|witness| witness.is_unchanged_since(since.into_std()))
+    }
+
+    /// Whether the replica's status says that its saves fail.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.unsaved.borrow().is_some()
     }
 
     /// Returns when a task has begun to wait.

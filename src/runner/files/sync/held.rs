@@ -3,6 +3,9 @@
 //! Output is held in two batches. While one waits for its save, the next one is read ahead, so that a later save covers all of it.
 //! When both are full, the process's writes to the connection block. The end of the output is held too, because it can complete a
 //! response.
+//!
+//! While saves fail, the response to a read passes if no file has changed during its request. Users can then still see the site,
+//! and find the file that is in the way.
 
 use std::{
     io, mem,
@@ -15,20 +18,22 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::{Semaphore, SemaphorePermit},
     time::Instant,
 };
 use tokio_util::io::poll_read_buf;
 
-use super::Barrier;
-use crate::http::{Code, Problem};
+use super::{Barrier, exchange::Exchange};
 
-/// The size limit of a batch, and the steps in which its buffer grows.
+/// The first size limit of a batch, and the steps in which its buffer grows.
 const BATCH_BYTES: usize = 128 << 10;
 const READ_BYTES: usize = 4 << 10;
 
-/// The cause is left to the replica's status, because it can name files, and the caller may be anyone.
-const WITHHELD: &str = "the agent may have handled the request, but its files could not be saved, so its response was withheld; \
-     `quorate agent get` shows the cause";
+/// The limit doubles whenever a batch fills during a save, so that a download beside a writer needs few saves.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+
+/// The bytes by which the limits of all connections may have grown. Each connection has two batches.
+static GROWTH: Semaphore = Semaphore::const_new(16 << 20);
 
 #[derive(Default)]
 struct Batch {
@@ -37,16 +42,6 @@ struct Batch {
     end: Option<io::Result<()>>,
     /// When the last of it was read, unless it is empty.
     read_at: Option<Instant>,
-}
-
-/// The position of a connection in an HTTP exchange, as far as its first bytes in each direction show it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    /// The process spoke last, or nobody has.
-    Idle,
-    /// The caller has begun a request, and has received nothing since.
-    Requested,
-    Other,
 }
 
 pub(crate) struct Held<S> {
@@ -58,7 +53,8 @@ pub(crate) struct Held<S> {
     waiting: Option<(Batch, BoxFuture<'static, Result<(), String>>)>,
     next: Batch,
     has_read_end: bool,
-    turn: Turn,
+    growth: Vec<SemaphorePermit<'static>>,
+    exchange: Exchange,
 }
 
 impl<S> Held<S> {
@@ -71,32 +67,51 @@ impl<S> Held<S> {
             waiting: None,
             next: Batch::default(),
             has_read_end: false,
-            turn: Turn::Idle,
+            growth: Vec::new(),
+            exchange: Exchange::default(),
         }
+    }
+
+    fn limit(&self) -> usize {
+        BATCH_BYTES << self.growth.len()
+    }
+
+    /// Adapts the limit to the output that has arrived during a save.
+    fn resize(&mut self) {
+        let limit = self.limit();
+        if self.next.bytes.len() < BATCH_BYTES {
+            self.growth.clear();
+        } else if self.next.bytes.len() >= limit && limit < MAX_BATCH_BYTES {
+            self.growth.extend(GROWTH.try_acquire_many(limit as u32));
+        }
+    }
+
+    fn release(&mut self, batch: Batch) {
+        self.released = batch.bytes.freeze();
+        self.end = batch.end;
+        self.exchange.record_output();
+    }
+
+    /// Whether a batch may pass although its save has failed. It is then marked.
+    fn excuse(&self, batch: &mut Batch) -> bool {
+        let since = self.exchange.read_since;
+        since.is_some_and(|since| self.barrier.is_unchanged_since(since))
+            && self.exchange.mark_unsaved(&mut batch.bytes)
     }
 
     /// Replaces a whole HTTP response with an error. Any other output is cut off, which the caller sees as a reset.
     fn withhold(&mut self, batch: &Batch, why: String) {
-        if self.turn != Turn::Requested || !batch.bytes.starts_with(b"HTTP/1.") {
-            self.end = Some(Err(io::Error::other(why)));
-            return;
+        match self.exchange.replacement(&batch.bytes) {
+            Some(error) => (self.released, self.end) = (error, Some(Ok(()))),
+            None => self.end = Some(Err(io::Error::other(why))),
         }
-        let (status, body) = (
-            Code::OutcomeUnknown.status(),
-            Problem::new(Code::OutcomeUnknown, WITHHELD).json().to_string(),
-        );
-        let response = format!(
-            "HTTP/1.1 {status}\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        (self.released, self.end) = (response.into(), Some(Ok(())));
     }
 }
 
 impl<S: AsyncRead + Unpin> Held<S> {
     fn read_ahead(&mut self, context: &mut Context<'_>) {
-        while !self.has_read_end && self.next.bytes.len() < BATCH_BYTES {
-            let room = BATCH_BYTES - self.next.bytes.len();
+        while !self.has_read_end && self.next.bytes.len() < self.limit() {
+            let room = self.limit() - self.next.bytes.len();
             self.next.bytes.reserve(READ_BYTES.min(room));
             let mut buffer = (&mut self.next.bytes).limit(room);
             match poll_read_buf(Pin::new(&mut self.connection), context, &mut buffer) {
@@ -126,17 +141,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
                 let Some(read_at) = this.next.read_at else {
                     return Poll::Pending;
                 };
-                let saved = Box::pin(this.barrier.clone().wait(read_at));
-                this.waiting = Some((mem::take(&mut this.next), saved));
+                let mut batch = mem::take(&mut this.next);
+                // The batch was read first, so the check covers every write that came before it.
+                if this.barrier.is_saved() || this.barrier.is_failing() && this.excuse(&mut batch) {
+                    this.growth.clear();
+                    this.release(batch);
+                } else {
+                    this.waiting = Some((batch, Box::pin(this.barrier.clone().wait(read_at))));
+                }
                 continue;
             };
-            let (saved, batch) = (ready!(saved.as_mut().poll(context)), mem::take(batch));
+            let saved = ready!(saved.as_mut().poll(context));
+            let mut batch = mem::take(batch);
             this.waiting = None;
+            this.resize();
             match saved {
-                Ok(()) => {
-                    (this.released, this.end, this.turn) = (batch.bytes.freeze(), batch.end, Turn::Idle)
-                }
-                Err(why) => this.withhold(&batch, why),
+                Err(why) if !this.excuse(&mut batch) => this.withhold(&batch, why),
+                _ => this.release(batch),
             }
         }
         let size = this.released.len().min(buffer.remaining());
@@ -152,14 +173,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Held<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.turn == Turn::Idle {
-            let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-            self.turn = match line.ends_with(b" HTTP/1.1\r") {
-                true => Turn::Requested,
-                false => Turn::Other,
-            };
-        }
-        Pin::new(&mut self.connection).poll_write(context, bytes)
+        let sent = Instant::now();
+        let written = ready!(Pin::new(&mut self.connection).poll_write(context, bytes))?;
+        self.exchange.record_input(&bytes[..written], sent);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -182,7 +199,7 @@ mod tests {
         time::advance,
     };
 
-    use super::*;
+    use super::{super::Witness, *};
 
     const REQUEST: &[u8] = b"POST / HTTP/1.1\r\n\r\n";
     const RESPONSE: &str = "HTTP/1.1 201 Created\r\n\r\n";
@@ -242,6 +259,71 @@ mod tests {
             (BATCH_BYTES..=2 * BATCH_BYTES + READ_BYTES).contains(&taken),
             "{taken}"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_needs_few_saves() {
+        let (mut held, mut process, barrier) = connected();
+        let mut buffer = vec![0; MAX_BATCH_BYTES];
+        let mut received = 0;
+        for _ in 0..8 {
+            for _ in 0..2 * MAX_BATCH_BYTES / READ_BYTES {
+                _ = process.write(&[0; READ_BYTES]).now_or_never();
+                received += held.read(&mut buffer).now_or_never().map_or(0, Result::unwrap);
+                tokio::task::yield_now().await;
+            }
+            barrier.record_save(later().await, false);
+        }
+        assert!(received > 2 * MAX_BATCH_BYTES, "{received}");
+        assert_eq!(held.limit(), MAX_BATCH_BYTES);
+    }
+
+    /// A directory with unsaved writes, and whether one of them came during the request.
+    struct Unsaved(bool);
+
+    impl Witness for Unsaved {
+        fn is_saved(&self) -> bool {
+            false
+        }
+
+        fn is_unchanged_since(&self, _: std::time::Instant) -> bool {
+            !self.0
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn while_saves_fail_only_a_page_whose_request_wrote_nothing_passes() {
+        let page = "HTTP/1.1 200 OK\r\n\r\n";
+        let events = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n";
+        for (request, response, has_written, passes) in [
+            ("GET / HTTP/1.1\r\n\r\n", page, false, true),
+            ("HEAD / HTTP/1.1\r\n\r\n", page, false, true),
+            ("GET / HTTP/1.1\r\n\r\n", page, true, false),
+            ("GET / HTTP/1.1\r\n\r\n", events, false, false),
+            ("GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n", page, false, false),
+            (
+                "GET / HTTP/1.1\r\n\r\nPOST / HTTP/1.1\r\n\r\n",
+                page,
+                false,
+                false,
+            ),
+            ("POST / HTTP/1.1\r\n\r\n", page, false, false),
+        ] {
+            let (mut held, mut process, barrier) = connected();
+            let witness: Arc<dyn Witness> = Arc::new(Unsaved(has_written));
+            barrier.set_witness(Some(Arc::downgrade(&witness)));
+            held.write_all(request.as_bytes()).await.unwrap();
+            process.write_all(response.as_bytes()).await.unwrap();
+            assert!(available(&mut held).is_none());
+            barrier.record_failure(later().await, "the quota is full", false);
+            let received = available(&mut held).unwrap().unwrap();
+            let expected = if passes {
+                "HTTP/1.1 200 OK\r\nquorate-unsaved: true\r\n\r\n"
+            } else {
+                "HTTP/1.1 504 "
+            };
+            assert!(received.starts_with(expected), "{request}{received}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

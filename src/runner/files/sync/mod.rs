@@ -2,6 +2,7 @@
 //!
 //! This is the *output commit* rule of rollback recovery ([Elnozahy et al., 2002](https://doi.org/10.1145/568522.568525)): a state
 //! that the outside world has seen must be recoverable. The program itself keeps running, and all waiting output shares one save.
+//! Output that follows no write usually does not wait at all, because a [`Witness`] vouches for the files.
 //!
 //! These are all ways in which a process's output leaves through its runner:
 //!
@@ -17,6 +18,7 @@
 //! [`is_output`] and [`output_of`] name every kind of hub call and stream, so a new kind does not compile without a decision.
 
 mod barrier;
+mod exchange;
 mod held;
 
 use std::sync::Arc;
@@ -40,6 +42,15 @@ use crate::{
 
 /// The buffer between an outgoing request and its gate.
 const PIPE_BYTES: usize = 16 << 10;
+
+/// Answers questions about a directory at once, even while a save is in progress.
+pub(crate) trait Witness: Send + Sync {
+    /// Whether the latest save certainly has every write so far, except those to logs.
+    fn is_saved(&self) -> bool;
+
+    /// Whether no event shows a change since this time. Unlike [`Self::is_saved`], it can miss a write through a new mapping.
+    fn is_unchanged_since(&self, since: std::time::Instant) -> bool;
+}
 
 /// Whether a hub call lets others rely on what the process has done.
 fn is_output(call: &HubCall) -> bool {
@@ -83,7 +94,7 @@ impl Gate {
 
     /// Waits until all writes so far are saved. After an error the output must be dropped.
     pub(crate) async fn pass(&self) -> Result<(), HubError> {
-        let Some(barrier) = &self.0 else {
+        let Some(barrier) = self.0.as_ref().filter(|barrier| !barrier.is_saved()) else {
             return Ok(());
         };
         barrier.clone().wait(Instant::now()).await.map_err(|why| {

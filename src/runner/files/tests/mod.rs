@@ -1,5 +1,6 @@
 //! Saves real directories into memory, and compares each restore with the original.
 
+mod baseline;
 mod cuts;
 mod image;
 mod kept;
@@ -107,6 +108,11 @@ impl Replica {
     fn save(&mut self) -> usize {
         assert_ne!(self.cut().unwrap(), Cut::Deferred);
         self.send()
+    }
+
+    /// Whether output would pass without a cut.
+    fn is_saved(&self) -> bool {
+        self.tracker.witness().upgrade().unwrap().is_saved()
     }
 
     /// Takes the save that follows an exit.

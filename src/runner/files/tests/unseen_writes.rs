@@ -31,9 +31,9 @@ serve()
 ";
 
 /// Longer than the time in which a stamp settles.
-const SETTLE: Duration = Duration::from_millis(70);
+pub(super) const SETTLE: Duration = Duration::from_millis(70);
 
-fn with_mapper() -> (Replica, Program) {
+pub(super) fn with_mapper() -> (Replica, Program) {
     let mut replica = Replica::new();
     fs::write(replica.path("data"), [b'.'; 4096]).unwrap();
     replica.save();
@@ -139,6 +139,8 @@ const WRITES: &[&str] = &[
     "page and (protect(page, 3), put(page), protect(page, 1))",
     "page and (protect(page, 3), (t := threading.Thread(target=put, args=[page])).start(), t.join())",
     "os.rename('data', 'moved'); page and (protect(page, 3), put(page)); os.rename('moved', 'data')",
+    "page or (f := os.open('data', os.O_RDWR), page := mapped(f), os.close(f), put(page))",
+    "fd = fd or os.open('data', os.O_RDWR); p = mapped(fd); put(p); unmap(p)",
     "fd = fd or os.open('data', os.O_RDWR)",
     "fd = fd and os.close(fd)",
     "f = os.open('data', os.O_RDWR); page = page or mapped(f); os.close(f)",
@@ -148,23 +150,27 @@ const WRITES: &[&str] = &[
 proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 32, max_shrink_iters: 32, ..ProptestConfig::default() })]
 
-    /// Cuts race each write. The first one after it, for which output would wait, must have it.
+    /// Cuts race each write. Output after it passes at once or after the next cut, and the save must then have the write.
     #[test]
-    fn the_save_after_a_write_has_it(steps in proptest::collection::vec((select(WRITES), any::<bool>()), 10..30)) {
+    fn the_save_after_a_write_has_it(steps in proptest::collection::vec((select(WRITES), any::<[bool; 2]>()), 10..30)) {
         let (mut replica, mut program) = with_mapper();
         program.ask("fd = page = None");
-        for (line, settles) in steps {
+        for (line, [races, settles]) in steps {
             std::thread::scope(|scope| {
                 let writing = scope.spawn(|| program.ask(line));
-                while !writing.is_finished() {
+                while races && !writing.is_finished() {
                     replica.save();
                 }
             });
-            replica.save();
+            if !replica.is_saved() {
+                replica.save();
+            }
             let [saved, written] = [replica.restore(), replica.path("")].map(|dir| fs::read(dir.join("data")).unwrap());
             prop_assert_eq!(&saved[..8], &written[..8], "{}", line);
             if settles {
                 std::thread::sleep(SETTLE);
+                // The first cut cleans a mapping, and the second one can rely on that.
+                replica.save();
                 replica.save();
             }
         }

@@ -14,7 +14,8 @@ use crate::{
 /// Fields that cannot reach another namespace, with the reason.
 const HARMLESS: &[(&str, &str)] = &[
     (
-        "files.keep files.home files.exclude files.exclude_volumes files.move_after_seconds files.prefer sync",
+        "files.keep files.home files.exclude files.exclude_volumes files.move_after_seconds files.prefer files.logs \
+         sync sync_by_default",
         "it saves and moves only what the agent can write to",
     ),
     (

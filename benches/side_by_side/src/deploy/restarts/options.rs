@@ -34,9 +34,9 @@ pub struct Options {
     /// The size of the output in `job`
     #[arg(long, value_name = "MIB", default_value_t = 10, value_parser = value_parser!(u64).range(1..=1024))]
     pub output_mib: u64,
-    /// Deploy the servers with `--sync`
+    /// Deploy the servers with `--sync=false`
     #[arg(long)]
-    pub sync: bool,
+    pub no_sync: bool,
     /// The quorate binary (default: next to this program)
     #[arg(long, value_name = "BIN")]
     pub quorate: Option<PathBuf>,

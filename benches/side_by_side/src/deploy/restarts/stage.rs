@@ -181,7 +181,7 @@ impl<'a> Stage<'a> {
     pub async fn deploy(&self, project: &str, flags: &[&str]) -> Result<()> {
         let path = format!("PATH={PATH}");
         let mut arguments = vec!["deploy", project, "--expose", "http", "--env", &path];
-        arguments.extend(self.options.sync.then_some("--sync"));
+        arguments.extend(self.options.no_sync.then_some("--sync=false"));
         arguments.extend(flags);
         arguments.push("--");
         arguments.extend(COMMAND);

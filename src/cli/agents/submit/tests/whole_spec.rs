@@ -73,6 +73,7 @@ files.exclude_volumes        | stays  | [/a] | [/b]
 files.home                   | stays  | true | false
 files.image                  | stays  | true | false | {image: app}
 files.keep                   | narrow | false | true
+files.logs                   | stays  | [a] | [b]
 files.move_after_seconds     | stays  | 30 | 40
 files.prefer                 | stays  | {a: bundle} | {a: replica}
 handover                     | back   | standby | cold | {files: {keep: false}}
@@ -130,6 +131,7 @@ stop_signal                  | back   | INT | HUP
 strategy                     | back   | spread | affinity
 subscribe                    | back   | [a.x] | [b.x, a.x]
 sync                         | stays  | true | false
+sync_by_default              | stays  | true | false
 timeout_seconds              | back   | 30 | 40
 trust_prefix                 | stays  | true | false
 update.deadline_seconds      | back   | 30 | 40

@@ -4,6 +4,8 @@
 //! Sockets, pipes and devices are left out.
 
 mod directory;
+mod fingerprints;
+mod logs;
 mod regular;
 
 use std::{
@@ -21,11 +23,12 @@ use rustix::{
     io::Errno,
 };
 
+use self::{fingerprints::Fingerprints, logs::Logs};
 use super::{draft::Draft, limits::Survey};
 use crate::{
     archive::{MAX_ATTRIBUTE_BYTES, MAX_PATH_BYTES},
     files::{
-        changes::{Check, usage::Mapping, watch::Subscription},
+        changes::{Check, tick::Tick, usage::Mapping, watch::Subscription},
         disk::{
             flush::Flush,
             metadata::{self, Attributes},
@@ -73,13 +76,15 @@ struct Seen {
     is_settled: bool,
     /// Whether a write through an existing mapping will change the stamp too.
     is_clean: bool,
+    /// Whether it was read with this stamp after a close, so that another close is no sign of a write.
+    was_closed: bool,
     scan: u64,
 }
 
 /// A state directory, and what is known of its entries.
 pub(crate) struct Scanner {
     pub root: PathBuf,
-    pub scope: Scope,
+    pub scope: Arc<Scope>,
     pub draft: Draft,
     pub watch: Subscription,
     /// The files and directories whose changes were read, and may not be on the disk yet.
@@ -90,6 +95,8 @@ pub(crate) struct Scanner {
     pub caches: BTreeSet<Arc<Path>>,
     /// When the last inspection of the processes began.
     pub inspected: SystemTime,
+    /// The same, if the file systems take their times from this machine's clock and show each write through a new mapping.
+    pub tick: Option<Tick>,
     /// The mapped files on which that inspection found no page fault in progress.
     pub cleanable: BTreeMap<u64, Mapping>,
     /// The files that were read since this was last emptied.
@@ -99,7 +106,9 @@ pub(crate) struct Scanner {
     /// The modification times of directories that differ from the draft's. They start no save, and join the next one.
     times: BTreeMap<Arc<Path>, Duration>,
     dirty: BTreeMap<Arc<Path>, Check>,
+    logs: Logs,
     seen: HashMap<Arc<Path>, Seen>,
+    fingerprints: HashMap<Arc<Path>, Fingerprints>,
     /// The names of each inode in `seen`.
     names: BTreeSet<(u64, Arc<Path>)>,
     /// The number of the current scan, and the bytes that it has read.
@@ -113,19 +122,22 @@ impl Scanner {
     pub(crate) fn new(root: PathBuf, scope: Scope, draft: Draft, watch: Subscription) -> Self {
         Self {
             root,
-            scope,
+            scope: Arc::new(scope),
             draft,
             watch,
             flush: Flush::default(),
             missed: 0,
             caches: BTreeSet::new(),
             inspected: SystemTime::now(),
+            tick: None,
             cleanable: BTreeMap::new(),
             recently_read: BTreeSet::new(),
             unsurveyed: None,
             times: BTreeMap::new(),
             dirty: BTreeMap::new(),
+            logs: Logs::default(),
             seen: HashMap::new(),
+            fingerprints: HashMap::new(),
             names: BTreeSet::new(),
             scan: 0,
             bytes_read: 0,
@@ -140,7 +152,9 @@ impl Scanner {
     }
 
     pub(crate) fn mark(&mut self, path: Arc<Path>, check: Check) {
-        check.raise(self.dirty.entry(path).or_insert(check));
+        if !self.defer_log(&path, check) {
+            check.raise(self.dirty.entry(path).or_insert(check));
+        }
     }
 
     pub(crate) fn mark_all(&mut self, check: Check) {
@@ -168,9 +182,13 @@ impl Scanner {
 
     /// The current stamp of an entry.
     pub(crate) fn stamp_of(&self, path: &Path) -> Option<Stamp> {
+        Some(Stamp::of(&self.stat_of(path)?.1))
+    }
+
+    fn stat_of(&self, path: &Path) -> Option<(FileType, Stat)> {
         let root = nofollow::open_root(&self.root).ok()?;
         let parent = self.scope.open_parent(&root, path).ok()??;
-        Some(Stamp::of(&nofollow::stat(&parent, path.file_name()?).ok()??.1))
+        nofollow::stat(&parent, path.file_name()?).ok()?
     }
 
     /// Whether a mapped file's stamp shows every write since it was read.
@@ -412,6 +430,7 @@ impl Scanner {
     fn forget(&mut self, path: &Arc<Path>) {
         if let Some(Seen { stamp, .. }) = self.seen.remove(path) {
             self.names.remove(&(stamp.inode, path.clone()));
+            self.fingerprints.remove(path);
             // It may have been written through this name before the name was removed.
             self.mark_other_names(stamp.inode, Check::Stamp);
         }

@@ -4,7 +4,7 @@ use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc
 
 use rustix::fs::{FileType, Stat};
 
-use super::{ScanError, Scanner, Seen, failed, refused};
+use super::{ScanError, Scanner, Seen, failed, fingerprints, refused};
 use crate::{
     archive::PERMISSION_BITS,
     files::{
@@ -32,14 +32,15 @@ impl Scanner {
         stat: &Stat,
         check: Check,
     ) -> Result<(), ScanError> {
-        if self.is_unchanged(path, stat, check) {
+        if self.is_unchanged(path, stat, check) || self.defer_log(path, check) {
             return Ok(());
         }
         if check > Check::Restored {
             self.recently_read.insert(stat.st_ino);
         }
         let cleaned = self.clean(parent, name, stat);
-        let seen = self.seen_now(Stamp::of(stat), cleaned);
+        let closed = self.stamp_after_close(parent, name, path, check);
+        let seen = self.seen_now(Stamp::of(stat), cleaned, closed);
         // A file that the replica has written stays in its saves, so that it is not read twice for each one.
         let is_known = self.seen.contains_key(path);
         let is_written = is_known && self.draft.tree().get(path).is_some();
@@ -51,7 +52,7 @@ impl Scanner {
             self.remember(path, seen);
             return Ok(());
         }
-        let entry = self.read_file(parent, name, path, check, cleaned)?;
+        let entry = self.read_file(parent, name, path, check, (cleaned, closed))?;
         for other in self.scope.companions(path).into_iter().map(Arc::from) {
             if entry.as_ref().is_some_and(|entry| entry.size() > 0) && self.draft.tree().get(&other).is_none()
             {
@@ -68,19 +69,37 @@ impl Scanner {
         let (file, stat) = nofollow::open(parent, name, FileType::RegularFile).ok()??;
         let stamp = Stamp::of(&stat);
         // A protected file is read without a pause, so a write during that read must change its stamp.
-        let is_useful = mapping == Mapping::Protected || stamp.is_settled(self.inspected);
+        let is_useful = mapping == Mapping::Protected || self.is_settled(stamp);
         (is_useful && !may_be_in_memory(&file) && file.sync_data().is_ok()).then_some(stamp)
     }
 
-    fn seen_now(&self, stamp: Stamp, cleaned: Option<Stamp>) -> Seen {
-        // A stamp from after the inspection may be that of a fault or a mapping that the inspection has not seen.
-        let is_settled = stamp.is_settled(self.inspected);
+    /// The stamp with which a file was found after a close. A mapping that begins later changes it, unless the file is in memory.
+    fn stamp_after_close(&self, parent: &File, name: &OsStr, path: &Path, check: Check) -> Option<Stamp> {
+        if check != Check::Closed {
+            return self
+                .seen
+                .get(path)
+                .filter(|seen| seen.was_closed)
+                .map(|seen| seen.stamp);
+        }
+        let (file, stat) = nofollow::open(parent, name, FileType::RegularFile).ok()??;
+        (self.tick.is_some() && !may_be_in_memory(&file)).then(|| Stamp::of(&stat))
+    }
+
+    fn seen_now(&self, stamp: Stamp, cleaned: Option<Stamp>, closed: Option<Stamp>) -> Seen {
+        let is_settled = self.is_settled(stamp);
         Seen {
             stamp,
             is_settled,
             is_clean: is_settled && cleaned == Some(stamp),
+            was_closed: closed == Some(stamp),
             scan: self.scan,
         }
+    }
+
+    /// A stamp from after the inspection may be that of a fault or a mapping that the inspection has not seen.
+    fn is_settled(&self, stamp: Stamp) -> bool {
+        stamp.is_settled(self.inspected) || self.tick.is_some_and(|tick| tick.follows(stamp.changed))
     }
 
     /// Whether a file is a hard link through which the runner would save what the agent may not read. No link leads out of a volume.
@@ -100,11 +119,12 @@ impl Scanner {
             && self.scope.is_as_restored(path)
             && self.draft.tree().get(path).is_some_and(is_as_saved)
         {
-            self.remember(path, self.seen_now(stamp, None));
+            self.remember(path, self.seen_now(stamp, None, None));
         }
         // A file that has changed since this scan read it belongs to the next one.
         self.seen.get(path).is_some_and(|seen| {
-            seen.scan == self.scan || check <= Check::Stamp && seen.is_settled && seen.stamp == stamp
+            let trusts_stamp = check <= Check::Stamp || check == Check::Closed && seen.was_closed;
+            seen.scan == self.scan || trusts_stamp && seen.is_settled && seen.stamp == stamp
         })
     }
 
@@ -114,14 +134,14 @@ impl Scanner {
         name: &OsStr,
         path: &Arc<Path>,
         check: Check,
-        cleaned: Option<Stamp>,
+        (cleaned, closed): (Option<Stamp>, Option<Stamp>),
     ) -> Result<Option<Entry>, ScanError> {
         let Some((file, stat)) = nofollow::open(parent, name, FileType::RegularFile).map_err(failed(path))?
         else {
             return Ok(None);
         };
         let (stamp, before) = (Stamp::of(&stat), self.seen.get(path).copied());
-        let seen = self.seen_now(stamp, cleaned);
+        let seen = self.seen_now(stamp, cleaned, closed);
         if self.is_foreign(parent, path, &stat) {
             return Err(refused(path, "is a hard link to another user's file"));
         }
@@ -135,6 +155,10 @@ impl Scanner {
             .map(|entry| entry.blocks().to_vec())
             .unwrap_or_default();
         let (file, is_quiet) = (Arc::new(file), stamp.is_settled(self.inspected - QUIET));
+        // Most files are read only once, and an audit trusts no shortcut.
+        let is_reread = before.is_some() && check != Check::Audit && stamp.size >= fingerprints::MIN_BYTES;
+        let known = self.fingerprints.remove(path);
+        let mut known = is_reread.then(|| known.unwrap_or_default());
         let add = |block: &[u8], position| {
             let origin = Origin {
                 file: &file,
@@ -142,7 +166,11 @@ impl Scanner {
                 is_quiet,
                 position,
             };
-            self.draft.add_block(block, old.get(position), &origin)
+            let mut add = || self.draft.add_block(block, old.get(position), &origin);
+            match &mut known {
+                Some(known) => known.identify(block, position, old.get(position), add),
+                None => add(),
+            }
         };
         let (blocks, size) = read_blocks(&file, &stat, add).map_err(failed(path))?;
         self.bytes_read += size;
@@ -169,6 +197,7 @@ impl Scanner {
             self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
         }
         self.remember(path, seen);
+        self.fingerprints.extend(known.map(|known| (path.clone(), known)));
         let modified = metadata::modified(&stat);
         Ok(Some(Entry::File(save_format::File {
             mode: stat.st_mode & PERMISSION_BITS,

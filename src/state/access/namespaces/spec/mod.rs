@@ -143,6 +143,7 @@ impl SpecCheck<'_> {
             preemptible: _,
             at_most_once: _,
             sync: _,
+            sync_by_default: _,
             trust_prefix: _,
             update: _,
             handover: _,

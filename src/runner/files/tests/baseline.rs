@@ -1,0 +1,162 @@
+//! The check that lets output pass without a cut, and the logs that it does not wait for.
+
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use serde_json::json;
+
+use super::{
+    unseen_writes::{SETTLE, with_mapper},
+    *,
+};
+use crate::files::{
+    changes::file_system::{FileSystems, may_be_in_memory},
+    cut::Urgency,
+    kept::scope::Scope,
+};
+
+/// Saves until output passes without a cut, and returns whether it does. That depends on the file system if a file is open.
+fn settle(replica: &mut Replica) -> bool {
+    (0..50).any(|_| {
+        sleep(SETTLE);
+        replica.save();
+        replica.is_saved()
+    })
+}
+
+fn trusts_stamps(replica: &Replica) -> bool {
+    !FileSystems::of(&[&replica.path("")]).keeps_pages_writable
+        && !may_be_in_memory(&fs::File::open(replica.path("data")).unwrap())
+}
+
+#[test]
+fn every_kind_of_change_is_noticed() {
+    let (mut replica, mut program) = with_mapper();
+    for line in [
+        "open('data', 'r+').write('a')",
+        "os.mkdir('dir')",
+        "os.symlink('data', 'dir/link')",
+        "os.chmod('data', 0o600)",
+        "os.link('data', 'other'); open('other', 'r+').write('b'); os.remove('other')",
+        "open('data-wal', 'w').write('c')",
+        "os.remove('data-wal'); open('data-wal', 'w').close(); os.remove('data-wal')",
+        "os.rename('data', 'dir/data')",
+        "[open(f'dir/{number}', 'w') for number in range(300)]",
+        "os.remove('dir/data')",
+        "os.rename('../state', '../moved'); os.mkdir('../state')",
+    ] {
+        assert!(settle(&mut replica), "{line}");
+        program.ask(line);
+        assert!(!replica.is_saved(), "{line}");
+    }
+}
+
+#[test]
+fn a_write_through_a_new_mapping_is_noticed() {
+    let (mut replica, mut program) = with_mapper();
+    // The runner's own `open` must be too old to count.
+    sleep(Duration::from_millis(2100));
+    assert!(settle(&mut replica));
+    program.ask("page = mapped(os.open('data', os.O_RDWR)); put(page)");
+    assert!(!replica.is_saved());
+    if trusts_stamps(&replica) {
+        assert!(settle(&mut replica));
+        sleep(Duration::from_millis(2100));
+        assert!(settle(&mut replica));
+        program.ask("put(page)");
+        assert!(!replica.is_saved());
+    }
+}
+
+#[test]
+fn a_cut_counts_only_once_it_is_saved() {
+    let (mut replica, mut program) = with_mapper();
+    assert!(settle(&mut replica));
+    program.ask("open('data', 'r+').write('a')");
+    sleep(SETTLE);
+    assert!(matches!(replica.cut(), Ok(Cut::Taken(_))) && !replica.is_saved());
+    let witness = replica.tracker.witness().upgrade().unwrap();
+    let requested = Instant::now();
+    program.ask("open('data').read()");
+    assert!(witness.is_unchanged_since(requested));
+    program.ask("open('data', 'r+').write('b')");
+    assert!(!witness.is_unchanged_since(requested));
+}
+
+#[test]
+fn a_reader_of_sqlite_needs_no_cut_and_its_database_is_not_read_again() {
+    for mode in ["wal", "delete"] {
+        let (mut replica, mut program) = with_mapper();
+        program.ask("import sqlite3");
+        program.ask(&format!(
+            "db = sqlite3.connect('db'); db.executescript('pragma journal_mode={mode}; create table t(x)'); db.close()"
+        ));
+        let read = "db = sqlite3.connect('db'); db.execute('select * from t').fetchall(); db.close()";
+        for _ in 0..2 {
+            program.ask(read);
+            assert!(settle(&mut replica));
+        }
+        program.ask(read);
+        assert_eq!(replica.is_saved(), trusts_stamps(&replica), "{mode}");
+        assert_eq!(replica.cut(), Ok(Cut::Unchanged));
+        assert_eq!(
+            replica.tracker.scanner.recently_read.is_empty(),
+            trusts_stamps(&replica),
+            "{mode}"
+        );
+    }
+}
+
+#[test]
+fn a_log_is_saved_later_and_holds_no_output() {
+    let mut replica = Replica::new();
+    let spec = json!({"name": "a", "checkpoint": {"directory": true}, "sync_by_default": true});
+    let scope = Scope::of(
+        &serde_json::from_value(spec).unwrap(),
+        replica.home.path(),
+        |_| PathBuf::new(),
+    );
+    replica.tracker = Tracker::new(
+        &replica.watcher,
+        &replica.path(""),
+        scope.unwrap(),
+        Tree::default(),
+        true,
+    );
+    replica.tracker.urgency = Urgency::HoldsOutput;
+    fs::create_dir(replica.path("raft.log")).unwrap();
+    let [log, others @ ..] = ["access.log", "000003.log", "raft.log/data"];
+    let append = |replica: &Replica, name| {
+        let file = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(replica.path(name));
+        file.unwrap().write_all(b"x").unwrap();
+    };
+    let saved = |replica: &mut Replica, name| fs::read(replica.restore().join(name)).unwrap().len();
+    for name in others.into_iter().chain([log]) {
+        append(&replica, name);
+    }
+    assert!(settle(&mut replica));
+    replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
+    for name in others {
+        assert!(settle(&mut replica));
+        append(&replica, log);
+        assert!(replica.is_saved());
+        append(&replica, name);
+        assert!(!replica.is_saved(), "{name}");
+        replica.save();
+        assert_eq!([saved(&mut replica, name), saved(&mut replica, log)], [2, 1]);
+    }
+    replica.tracker.logs_due = Instant::now();
+    assert!(replica.tracker.is_due(&replica.shims));
+    replica.save();
+    assert_eq!(saved(&mut replica, log), 3);
+
+    replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
+    append(&replica, log);
+    replica.save_last();
+    assert_eq!(saved(&mut replica, log), 4);
+}
