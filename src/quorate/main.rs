@@ -69,7 +69,7 @@ fn main() -> ExitCode {
         return ExitCode::from(process::hold::run());
     }
     if first == quorate_model::FIREWALL_SUBCOMMAND {
-        let installed = quorate_runner::install_firewall();
+        let installed = quorate_runner::install_table(args.next().as_deref());
         let installed =
             installed.inspect_err(|error| eprintln!("cannot install the firewall's rules: {error}"));
         return ExitCode::from(installed.map_or(end::FAILED, |()| end::OK));

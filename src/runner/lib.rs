@@ -84,8 +84,7 @@ use self::{
     streams::connections::StreamConnections,
 };
 pub use self::{
-    bundles::cache::remove_bundles, connection::pace, error::RunnerError,
-    ports::firewall::install as install_firewall, process::exec,
+    bundles::cache::remove_bundles, connection::pace, error::RunnerError, ports::install_table, process::exec,
 };
 use crate::{
     config::RunnerConfig,

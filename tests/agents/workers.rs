@@ -47,7 +47,14 @@ fn the_compose_setup_runs_the_first_example() {
 #[ignore = "make test-system: needs root, Docker, PostgreSQL"]
 fn volumes_follow_their_project_to_other_engines_and_out_of_a_backup() {
     crate::support::tools::require_root();
-    run("test_volumes");
+    run("test_volumes.Shop.test_the_rows_outlive_updates_moves_an_engine_and_the_cluster");
+}
+
+#[test]
+#[ignore = "make test-system: needs root, Docker, PostgreSQL"]
+fn a_compose_project_loses_no_confirmed_write_with_its_machine() {
+    crate::support::tools::require_root();
+    run("test_volumes.Shop.test_every_confirmed_visit_outlives_the_machine");
 }
 
 #[test]

@@ -132,7 +132,7 @@ pub(super) fn fit_volumes<'a>(drafts: impl Iterator<Item = &'a mut Draft>) {
             .iter()
             .all(|one| *one.project == spec.name.replace('.', "_"))
     });
-    files::fit_volumes(&mut specs, is_whole)
+    files::fit_volumes(&mut specs, is_whole, |_| false)
         .iter()
         .for_each(|line| eprintln!("{line}"));
 }

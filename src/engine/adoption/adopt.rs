@@ -151,16 +151,24 @@ pub async fn prepare(engine: &Endpoint, request: &AdoptionRequest) -> Result<Sta
                 .into(),
         ));
     }
-    // Only a root runner gives its agents the users that the rules need. If they are missing, it reports its ports as open.
-    let closed = async {
-        if owner == 0
-            && firewall::is_needed(&found)
-            && let Err(error) = firewall::install(&inside, &found, &request.program).await
-        {
-            tracing::warn!(container = %request.name, %error, "cannot install the firewall, so the ports of its agents are open");
+    let installed = async {
+        let Some(table) = firewall::needed(&found, owner) else {
+            return Ok(());
+        };
+        match firewall::install(&inside, &found, &request.program, table).await {
+            // The next attempt may succeed, and nothing adds the table once the runner has started.
+            Err(InsideError::Call(error)) if error.is_transient() => return Err(error),
+            // The runner reports that the table is missing.
+            Err(error) => {
+                tracing::warn!(container = %request.name, ?table, %error, "cannot install an nftables table")
+            }
+            Ok(()) => {}
         }
+        Ok(())
     };
-    tokio::join!(bring(inside.clone(), request, owner, dirs), closed).0
+    let (standing, installed) = tokio::join!(bring(inside.clone(), request, owner, dirs), installed);
+    installed?;
+    standing
 }
 
 /// Copies the binary into the first directory that takes it.

@@ -1,7 +1,7 @@
-//! Installs the runner's firewall in the network of a container, from a second container that lives for a moment.
+//! Installs the runner's nftables rules in the network of a container, from a second container that lives for a moment.
 //!
 //! Only that one has `CAP_NET_ADMIN`, so the first cannot remove the rules. It runs its own copy of the binary, because root in the
-//! first container could replace the copy there. The rules affect only the users that a runner names later.
+//! first container could replace the copy there. The rules have no effect until a runner uses them.
 
 use std::collections::HashMap;
 
@@ -21,14 +21,24 @@ use super::{
 use crate::{
     Program,
     connection::{error::CallError, responses::Inspection, timeouts::Step},
-    model::{FIREWALL_SUBCOMMAND, MAY_ADOPT, POOL_LABEL, SERVICE_LABEL, SHARED_NETWORK},
+    model::{
+        FIREWALL_SUBCOMMAND, MAY_ADOPT, POOL_LABEL, RELAY_TABLE_ARGUMENT, SERVICE_LABEL, SHARED_NETWORK,
+    },
     observed::ENABLED,
 };
 
 const BINARY: &str = "/.quorate-firewall";
 
-/// Whether a container of root needs the rules. One of a pool holds one namespace, and the shared network keeps others out.
-pub(super) fn is_needed(found: &Inspection) -> bool {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Table {
+    /// Closes the ports of agents.
+    Firewall,
+    /// Sends the connections to a service through its runner.
+    Relay,
+}
+
+/// The table that a container of this user needs.
+pub(super) fn needed(found: &Inspection, user: u32) -> Option<Table> {
     let labels = found.config.as_ref().and_then(|config| config.labels.as_ref());
     let has_label = |key: &str| labels.is_some_and(|labels| labels.contains_key(key));
     let networks = found
@@ -38,16 +48,26 @@ pub(super) fn is_needed(found: &Inspection) -> bool {
     let is_shielded = networks.is_some_and(|networks| networks.keys().eq([SHARED_NETWORK]));
     // Adopting a container must not change the firewall of its machine.
     let is_on_host = networks.is_some_and(|networks| networks.contains_key("host"));
-    !(is_on_host || has_label(POOL_LABEL) && (is_shielded || has_label(SERVICE_LABEL)))
+    if is_on_host {
+        None
+    } else if has_label(POOL_LABEL) && has_label(SERVICE_LABEL) {
+        Some(Table::Relay)
+    } else {
+        // Only a root runner gives its agents the users that the firewall needs. A pool's container holds one namespace, and the
+        // shared network keeps others out.
+        (user == 0 && !(has_label(POOL_LABEL) && is_shielded)).then_some(Table::Firewall)
+    }
 }
 
-fn body(container: &str, image: Option<String>) -> ContainerCreateBody {
+fn body(container: &str, image: Option<String>, table: Table) -> ContainerCreateBody {
     // The image's own labels may ask for adoption.
     let unlisted = [MAY_ADOPT].into_iter().chain(ENABLED.split('=').next());
+    let mut arguments = vec![FIREWALL_SUBCOMMAND.to_owned()];
+    arguments.extend((table == Table::Relay).then(|| RELAY_TABLE_ARGUMENT.into()));
     ContainerCreateBody {
         image,
         entrypoint: Some(vec![BINARY.into()]),
-        cmd: Some(vec![FIREWALL_SUBCOMMAND.into()]),
+        cmd: Some(arguments),
         user: Some("0:0".into()),
         working_dir: Some("/".into()),
         labels: Some(
@@ -90,6 +110,7 @@ pub(super) async fn install(
     target: &RunningContainer,
     found: &Inspection,
     program: &Program,
+    table: Table,
 ) -> Result<(), InsideError> {
     let helper = RunningContainer {
         connection: target.connection.clone(),
@@ -101,7 +122,7 @@ pub(super) async fn install(
         let options = CreateContainerOptionsBuilder::new().name(name).build();
         let create = connection
             .docker
-            .create_container(Some(options), body(&target.container, found.image.clone()));
+            .create_container(Some(options), body(&target.container, found.image.clone(), table));
         connection
             .call(Step::change("creating a container"), create)
             .await?;

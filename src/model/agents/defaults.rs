@@ -157,7 +157,10 @@ impl AgentSpec {
         for default in DEFAULTS {
             let before = spec.clone();
             (default.add)(&mut spec);
-            if spec != before {
+            // To an agent that states `sync`, or cannot have it, this default adds no safety.
+            let holds = |spec: &Self| (spec.is_sync(), spec.holds_direct_connections());
+            let is_idle = spec.sync_by_default != before.sync_by_default && holds(&spec) == holds(&before);
+            if spec != before && !is_idle {
                 flags.push(default.flag);
             }
         }
@@ -200,6 +203,10 @@ mod tests {
             assert_eq!(created(fields.clone()).keeps_files(), keeps, "{fields}");
             let is_missing = spec(fields.clone()).missing_defaults().contains(&"--keep-files");
             assert_eq!(is_missing, keeps, "{fields}");
+            let lacks_sync = spec(fields.clone())
+                .missing_defaults()
+                .contains(&"--set sync_by_default=true");
+            assert_eq!(lacks_sync, keeps, "{fields}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! The conditions under which `sync` can keep its promise: nothing that Quorate delivered is forgotten.
 
-use crate::{AgentSpec, MountKind};
+use crate::{AgentSpec, ContainerSpec, MountKind};
 
 /// The default of `files.logs`.
 const LOGS: &str = "*.log";
@@ -19,13 +19,25 @@ impl AgentSpec {
         self.sync_by_default == Some(true)
     }
 
-    /// Whether its last save has everything that it has acknowledged. Otherwise its disk may have the only copy.
+    /// Whether its runner relays the connections that reach its container directly, so that they wait for saves too.
+    pub fn holds_direct_connections(&self) -> bool {
+        let is_reachable = |one: &ContainerSpec| {
+            !one.publish.is_empty() || !one.aliases.is_empty() || !one.networks.is_empty()
+        };
+        self.has_default_sync() && self.container.as_deref().is_some_and(is_reachable) && self.is_sync()
+    }
+
+    /// Whether its last save certainly has everything that it has acknowledged. Otherwise its disk may have the only copy.
+    ///
+    /// A port that is published on a machine is not held. Neither is UDP, or a container on an engine that cannot run the relay. And a
+    /// program that serves nobody, such as a bot, acknowledges its work on connections of its own.
     pub fn saves_all_acknowledged(&self) -> bool {
-        let container = self.container.as_ref();
-        let has_direct_callers = !self.published().is_empty()
-            || container.is_some_and(|one| !one.publish.is_empty() || !one.aliases.is_empty());
+        let serves = self.expose.is_some() || !self.ports.is_empty() || self.keyed || self.mailbox.is_some();
         // Apply calls this, so the result must not change for a spec of cluster version 4.
-        self.is_sync() && !(has_direct_callers && self.has_default_sync())
+        self.is_sync()
+            && (serves || self.sync.is_some())
+            && self.published().is_empty()
+            && !self.holds_direct_connections()
     }
 
     /// The patterns of the files for which its output does not wait.
@@ -124,12 +136,13 @@ mod tests {
             spec
         };
         let new = created(json!({}));
-        assert!(new.saves_all_acknowledged());
+        assert!(new.is_sync() && !new.saves_all_acknowledged());
+        assert!(created(json!({"expose": {}})).saves_all_acknowledged());
         assert_eq!(new.log_patterns(), ["*.log"]);
         assert!(!created(json!({"sync": false})).is_sync());
         assert!(created(json!({"files": {"logs": []}})).log_patterns().is_empty());
         assert!(spec(json!({"sync": true, "files": {}})).log_patterns().is_empty());
-        let published = created(json!({"publish": [80]}));
+        let published = created(json!({"ports": [80], "publish": [80]}));
         assert!(published.is_sync() && !published.saves_all_acknowledged());
     }
 

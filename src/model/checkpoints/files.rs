@@ -177,7 +177,6 @@ impl AgentSpec {
         match (&mut self.files, &current.files) {
             (Some(own), Some(theirs)) => {
                 own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds);
-                own.logs = own.logs.take().or_else(|| theirs.logs.clone());
                 own.inherit_choices(theirs);
             }
             (None, _) if self.handover == Handover::Cold => self.files.clone_from(&current.files),

@@ -16,6 +16,9 @@ pub const BRIDGE_PREFIX: &str = "br-qr-";
 /// The subcommand of `quorate` that installs the firewall's rules in its network namespace.
 pub const FIREWALL_SUBCOMMAND: &str = "install-firewall";
 
+/// With this argument, it installs the rules that send a service's connections through its runner instead.
+pub const RELAY_TABLE_ARGUMENT: &str = "relay";
+
 /// The longest name or id of a network, in bytes.
 const MAX_NAME: usize = 128;
 

@@ -130,6 +130,7 @@ impl Lifecycle<'_> {
             self.setup
                 .links
                 .serve(facilities.clone(), (actor.id, lease.clone()), &gate, over.clone());
+        let relayed = self.setup.relay.serve(gate.clone(), lease.clone(), over.clone());
         let api = AgentApi {
             endpoint: endpoint.clone(),
             hub: AgentHub::new(
@@ -171,9 +172,10 @@ impl Lifecycle<'_> {
             facilities.launches().remove(&actor.id);
             end
         };
-        let (end, (), (), _, _, ()) = tokio::join!(
+        let (end, (), (), (), _, _, ()) = tokio::join!(
             watched,
             Box::pin(linked),
+            Box::pin(relayed),
             counted,
             saved,
             reported,

@@ -30,7 +30,7 @@ use crate::{
     },
     liveness::boot_instant::BootInstant,
     model::{AgentSpec, OutputPolicy},
-    ports::{firewall::ReplicaRules, links::Links, ownership::Ownership},
+    ports::{firewall::ReplicaRules, links::Links, ownership::Ownership, relay::Relay},
     process::{
         handle::{Launch, Wiring},
         output::{Dropped, LogLabels},
@@ -57,6 +57,7 @@ pub(crate) struct Setup {
     /// Where its output may be dropped.
     pub dropped: Option<Dropped>,
     pub links: Links,
+    pub relay: Relay,
     pub ownership: Ownership,
     firewall_rules: Option<Arc<ReplicaRules>>,
     /// The notes about its kept files.
@@ -290,6 +291,7 @@ impl Setup {
                 files,
                 links,
                 ownership,
+                relay: Relay::default(),
                 firewall_rules: None,
                 notes,
                 dropped: drops.then(|| Dropped::from_now(facilities.dirs.log(id))),
@@ -298,7 +300,7 @@ impl Setup {
         ))
     }
 
-    /// Puts the firewall's rules for the process into effect. Blocks.
+    /// Puts the rules of the firewall and of the relay into effect for the process. Blocks.
     ///
     /// # Errors
     /// Why that is impossible.
@@ -310,6 +312,8 @@ impl Setup {
             .firewall
             .guard(spec, &self.ownership, has_own_user, ports);
         self.firewall_rules = rules.map_err(failed)?;
+        self.relay =
+            Relay::open(spec).map_err(|error| format!("cannot hold its direct connections: {error}"))?;
         Ok(())
     }
 
@@ -329,6 +333,7 @@ impl Setup {
                 .values()
                 .take(1)
                 .for_each(|problem| reason.add(problem));
+            self.relay.problem.iter().for_each(|problem| reason.add(*problem));
             self.notes.iter().for_each(|note| reason.add_files_note(note));
         }
         for (key, version) in inputs {

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException
 
@@ -28,16 +29,23 @@ http {
     access_log off;
     client_body_temp_path /tmp/a; proxy_temp_path /tmp/b; fastcgi_temp_path /tmp/c; uwsgi_temp_path /tmp/d; scgi_temp_path /tmp/e;
     server { location / { proxy_pass http://web:8000; proxy_connect_timeout 1s; } }
+    server { server_name address; return 200 $remote_addr; }
 }
 """
 
 
-def visit(engine):
-    connection = HTTPConnection(engine.address, timeout=60)
+def visit(engine, host="shop", timeout=60):
+    connection = HTTPConnection(engine.address, timeout=timeout)
     with suppress(OSError, HTTPException):
-        connection.request("GET", "/cgi-bin/visit")
+        connection.request("GET", "/cgi-bin/visit", headers={"Host": host})
         response = connection.getresponse()
         return response.read().decode().strip() if response.status == 200 else None
+
+
+def counts(page):
+    """The visits that Redis, the web server's file and PostgreSQL have counted."""
+    redis, dots, _, rows = page.replace(",", "").split()[-4:]
+    return int(redis), len(dots), int(rows)
 
 
 class Shop(CommandLineTest):
@@ -141,13 +149,46 @@ class Shop(CommandLineTest):
         self.cli("agent", "rm", "notes", "--yes")
         until("it is removed", lambda: "notes" not in self.listed("agent"))
 
-    def test_the_rows_outlive_updates_moves_an_engine_and_the_cluster(self):
-        first, second, third = self.engines
-        self.add(first)
+    def deploy(self):
+        self.add(self.engines[0])
         grants = ["--uploads", "as-image-user", "--grant", "image-user", "--grant", "publish"]
         self.cli("pool", "images", "--allow", "*", "--max", "30", "--label", self.label, *grants)
         self.apply()
-        self.expect_visit(first, 1)
+        self.expect_visit(self.engines[0], 1)
+
+    def test_every_confirmed_visit_outlives_the_machine(self):
+        first, second, _ = self.engines
+        self.deploy()
+        self.assertEqual(visit(first, "address"), HOST)
+        closed = self.attempt("agent", "exec", "shop-web", "--", "psql", "-h", "db", "-p", "5433", "-U", "postgres")
+        self.assertIn("Connection refused", closed.stderr)
+
+        self.add(second)
+        for service in ("db", "cache", "web"):
+            self.assertEqual(self.get("agent", "get", f"shop-{service}")["spec"]["files"]["move_after_seconds"], 300)
+            # Only a response that waits for a save can then cause one.
+            self.cli("agent", "update", f"shop-{service}", "--move-after", "1s", "--set", "checkpoint.every=1h")
+        confirmed = []
+
+        def keep_visiting():
+            while page := visit(first, timeout=15):
+                confirmed.append(counts(page))
+
+        with ThreadPoolExecutor() as pool:
+            visitors = [pool.submit(keep_visiting) for _ in range(3)]
+            try:
+                until("the site has had visitors", lambda: len(confirmed) >= 20)
+            finally:
+                first.destroy()
+        for visitor in visitors:
+            visitor.result()
+        found = counts(until("the site responds on the other engine", lambda: visit(second)))
+        for before in confirmed:
+            self.assertTrue(all(now > then for now, then in zip(found, before, strict=True)), (found, before))
+
+    def test_the_rows_outlive_updates_moves_an_engine_and_the_cluster(self):
+        first, second, third = self.engines
+        self.deploy()
 
         # nginx resolves the backend's name only when it starts.
         self.edit("web/visit", "first", "second")
@@ -166,7 +207,6 @@ class Shop(CommandLineTest):
         self.assertEqual(docker("-H", first.url, "volume", "ls", "--quiet").count(".shop.data"), 2)
 
         self.apply("--move-after", "1s")
-        self.await_saves("before-the-fire")
         first.destroy()
         self.expect_visit(second, 6)
         self.assertIsNotNone(self.went_back())

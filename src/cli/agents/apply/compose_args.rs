@@ -10,6 +10,7 @@ use crate::{
     CliError,
     agents::submit::permission::Permission,
     client::{Client, ClientError, types::Danger},
+    model::AgentSpec,
     prefix::Prefix,
     project::{
         compose::{Cluster, ComposeOptions, Prepared, Services},
@@ -110,7 +111,14 @@ impl ComposeArgs {
             .iter()
             .flat_map(|spec| &spec.container)
             .all(|one| one.aliases.is_empty());
-        files::fit_volumes(&mut specs, is_whole)
+        let is_held = |spec: &AgentSpec| {
+            let mut stored = spec.clone();
+            if !cluster.agents.contains_key(&spec.name) {
+                stored.add_defaults(cluster.version);
+            }
+            stored.holds_direct_connections()
+        };
+        files::fit_volumes(&mut specs, is_whole, is_held)
             .iter()
             .for_each(|line| eprintln!("{line}"));
     }

@@ -5,7 +5,7 @@
 
 use crate::model::{AgentSpec, Handover, Mount, MountKind, Versions, text::escaped};
 
-/// How long an agent that is alone in its project waits for its engine. A reboot fits in.
+/// How long a project waits for its engine by default. A reboot fits in.
 const MOVE_AFTER_SECONDS: u32 = 300;
 
 /// Gives a draft the settings that the managers would, because its exclusions, its release command and its notices depend on them.
@@ -24,6 +24,7 @@ pub(crate) fn complete(spec: &mut AgentSpec, current: Option<&AgentSpec>, needs_
     // An exclusion that was removed from the project must not keep its files out of the saves.
     if let Some(files) = spec.files.as_mut().filter(|_| !is_stated) {
         files.exclude.clear();
+        files.logs = None;
         files.exclude_volumes.clear();
     }
 }
@@ -37,8 +38,12 @@ pub(crate) fn may_have_volumes(spec: &AgentSpec) -> bool {
 }
 
 /// Completes the `files` of agents that are deployed together. They may be a part of their project unless `is_whole`.
-/// Returns a line about each of their volumes.
-pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<String> {
+/// `is_held` tells whether the managers will hold a service's direct connections. Returns a line about each of their volumes.
+pub(crate) fn fit_volumes(
+    specs: &mut [&mut AgentSpec],
+    is_whole: bool,
+    is_held: impl Fn(&AgentSpec) -> bool,
+) -> Vec<String> {
     let (all, mut lines) = (
         Vec::from_iter(specs.iter().map(|spec| AgentSpec::clone(spec))),
         Vec::new(),
@@ -56,10 +61,15 @@ pub(crate) fn fit_volumes(specs: &mut [&mut AgentSpec], is_whole: bool) -> Vec<S
                 .iter()
                 .filter(|one| own.saves_volume(one) && is_shared(one));
             files.exclude_volumes.extend(shared.map(|one| one.target.clone()));
-            // Several services would each go back to their own last save, so a person decides.
-            files.move_after_seconds = files
-                .move_after_seconds
-                .or((is_whole && all.len() == 1 && !own.may_overlap()).then_some(MOVE_AFTER_SECONDS));
+        }
+        // Without `sync`, several services would each go back to their own last save, so a person decides.
+        let moves = is_whole && all.len() == 1 && !own.may_overlap() || is_held(spec);
+        if let Some(files) = spec
+            .files
+            .as_mut()
+            .filter(|files| files.keep && moves && may_have_volumes(own))
+        {
+            files.move_after_seconds.get_or_insert(MOVE_AFTER_SECONDS);
         }
         for mount in own
             .mounts()
@@ -146,7 +156,7 @@ mod tests {
             web.clone(),
             service("proxy", json!([mount("static", true), mount("shared", false)])),
         );
-        let lines = fit_volumes(&mut [&mut web, &mut proxy], true);
+        let lines = fit_volumes(&mut [&mut web, &mut proxy], true, |_| false);
         assert!(
             lines[0].contains("/static of agent web is saved") && lines[1].contains("several writers"),
             "{lines:?}"
@@ -155,7 +165,7 @@ mod tests {
             json!(web.files),
             json!({"keep": true, "exclude_volumes": ["/shared"]})
         );
-        fit_volumes(&mut [&mut alone], true);
+        fit_volumes(&mut [&mut alone], true, |_| false);
         assert_eq!(
             json!(alone.files),
             json!({"keep": true, "move_after_seconds": 300})

@@ -51,6 +51,7 @@ impl AgentSpec {
             && self.conflict_choices().eq(other.conflict_choices())
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()
+            && self.holds_direct_connections() == other.holds_direct_connections()
             && self.log_patterns() == other.log_patterns()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.

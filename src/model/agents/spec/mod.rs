@@ -217,12 +217,12 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
     /// Holds each response, message, acknowledgement and job result until the files that were written before it are saved. The
-    /// program's own outgoing connections and published ports are not held. An update or a rollback that omits it leaves it unchanged.
+    /// program's own outgoing connections and the ports in `publish` are not held. An update or a rollback that omits it leaves it unchanged.
     /// If it is unset, `sync_by_default` decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<bool>,
-    /// While `sync` is unset, the agent has it whenever it is exclusive and its files are saved. The managers turn this on for a new
-    /// agent, and an update or a rollback that omits it leaves it unchanged.
+    /// While `sync` is unset, the agent has it whenever it is exclusive and its files are saved. `sync` then also holds the direct
+    /// connections to its `container`. The managers turn this on for a new agent, and an update or a rollback that omits it leaves it unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_by_default: Option<bool>,
     /// Tells the next deployment which settings came from flags and updates. `quorate deploy`, `agent deploy` and `apply` set this

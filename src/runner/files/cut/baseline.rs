@@ -173,7 +173,7 @@ impl Witness for Lookout {
 
 impl Tracker {
     /// The baseline of the cut that has just been taken, if every later write will leave a trace.
-    pub(super) fn take_baseline(&self) -> Option<Baseline> {
+    pub(super) fn take_baseline(&self) -> Option<Arc<Baseline>> {
         let scanner = &self.scanner;
         let is_directory =
             |(name, _)| matches!(scanner.draft.tree().get(name), Some(Entry::Directory { .. }));
@@ -205,13 +205,13 @@ impl Tracker {
                 .collect(),
             directories: scanner.watch.directories(),
         };
-        (baseline.writable.len() <= MAX_NAMES).then_some(baseline)
+        (baseline.writable.len() <= MAX_NAMES).then(|| Arc::new(baseline))
     }
 
     /// Lets output rely on the last cut, which the latest save must equal.
-    pub(super) fn publish_baseline(&mut self) {
+    pub(super) fn publish_baseline(&self) {
         let mut saved = lock(&self.lookout.saved);
-        *saved = self.baseline.take().map(Arc::new);
+        saved.clone_from(&self.baseline);
         if let Some(baseline) = &*saved {
             let prune = |recent: &mut Recent| recent.prune(baseline.taken, baseline.began.at);
             self.lookout.observer.with_recent(prune);

@@ -110,8 +110,8 @@ pub(crate) struct Tracker {
     /// When a cut reads the logs again.
     pub logs_due: Instant,
     findings: Findings,
-    /// That of the last cut, until the managers have confirmed it.
-    baseline: Option<Baseline>,
+    /// That of the last cut. Output relies on it only once the cut is saved.
+    baseline: Option<Arc<Baseline>>,
     lookout: Arc<Lookout>,
 }
 
@@ -309,6 +309,7 @@ impl Tracker {
         }
         for scans in 1.. {
             planted!(NoSecondDrain => return Ok(Cut::Taken(Instant::now())););
+            bytes += self.scanner.catch_up_with_logs()?;
             // The processes come first: a mapping that they no longer show has raised its last event before the drain.
             self.inspect(shims);
             let at = self.drain();
@@ -346,6 +347,7 @@ impl Tracker {
             .transpose()
             .map_err(ScanError::Other)?;
         self.pauses.count();
+        self.scanner.defer_logs(false);
         self.inspect(shims);
         // The program would wait for the disk.
         self.scanner.cleanable.clear();

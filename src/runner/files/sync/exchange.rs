@@ -30,6 +30,8 @@ pub(super) struct Exchange {
     turn: Turn,
     /// When the current request was sent, if it is a `GET` or `HEAD` without a body or an upgrade.
     pub read_since: Option<Instant>,
+    /// Whether its response has begun with `Quorate-Unsaved`.
+    is_marked: bool,
 }
 
 fn value_of<'a>(headers: &[Header<'a>], name: &str) -> Option<&'a [u8]> {
@@ -63,6 +65,7 @@ impl Exchange {
     /// Records input that the process cannot have read before `sent`.
     pub(super) fn record_input(&mut self, input: &[u8], sent: Instant) {
         self.read_since = (self.turn == Turn::Idle && is_read(input)).then_some(sent);
+        self.is_marked = false;
         if self.turn == Turn::Idle {
             let line = input.split(|byte| *byte == b'\n').next().unwrap_or_default();
             self.turn = if line.ends_with(b" HTTP/1.1\r") {
@@ -73,13 +76,16 @@ impl Exchange {
         }
     }
 
-    pub(super) fn record_output(&mut self) {
+    /// Records released output. The rest of a response that has begun without the mark must wait for saves.
+    pub(super) fn record_output(&mut self, is_saved: bool) {
         self.turn = Turn::Idle;
+        self.read_since = self.read_since.filter(|_| self.is_marked || !is_saved);
+        self.is_marked = self.read_since.is_some();
     }
 
     /// Adds `Quorate-Unsaved` if the output begins a response. Returns false if that response must stay held.
     pub(super) fn mark_unsaved(&self, output: &mut BytesMut) -> bool {
-        if self.turn == Turn::Idle {
+        if self.is_marked {
             return true;
         }
         let line_end = output.iter().position(|byte| *byte == b'\n');

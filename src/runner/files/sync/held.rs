@@ -86,10 +86,10 @@ impl<S> Held<S> {
         }
     }
 
-    fn release(&mut self, batch: Batch) {
+    fn release(&mut self, batch: Batch, is_saved: bool) {
         self.released = batch.bytes.freeze();
         self.end = batch.end;
-        self.exchange.record_output();
+        self.exchange.record_output(is_saved);
     }
 
     /// Whether a batch may pass although its save has failed. It is then marked.
@@ -143,9 +143,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
                 };
                 let mut batch = mem::take(&mut this.next);
                 // The batch was read first, so the check covers every write that came before it.
-                if this.barrier.is_saved() || this.barrier.is_failing() && this.excuse(&mut batch) {
+                let is_saved = this.barrier.is_saved();
+                if is_saved || this.barrier.is_failing() && this.excuse(&mut batch) {
                     this.growth.clear();
-                    this.release(batch);
+                    this.release(batch, is_saved);
                 } else {
                     this.waiting = Some((batch, Box::pin(this.barrier.clone().wait(read_at))));
                 }
@@ -157,7 +158,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
             this.resize();
             match saved {
                 Err(why) if !this.excuse(&mut batch) => this.withhold(&batch, why),
-                _ => this.release(batch),
+                saved => this.release(batch, saved.is_ok()),
             }
         }
         let size = this.released.len().min(buffer.remaining());
@@ -274,7 +275,7 @@ mod tests {
             }
             barrier.record_save(later().await, false);
         }
-        assert!(received > 2 * MAX_BATCH_BYTES, "{received}");
+        assert!(received > MAX_BATCH_BYTES, "{received}");
         assert_eq!(held.limit(), MAX_BATCH_BYTES);
     }
 
@@ -323,6 +324,26 @@ mod tests {
                 "HTTP/1.1 504 "
             };
             assert!(received.starts_with(expected), "{request}{received}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_continues_unsaved_only_if_its_head_is_marked() {
+        for is_marked in [false, true] {
+            let (mut held, mut process, barrier) = connected();
+            let witness: Arc<dyn Witness> = Arc::new(Unsaved(false));
+            barrier.set_witness(Some(Arc::downgrade(&witness)));
+            held.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+            for (is_head, part) in [(true, RESPONSE), (false, "the rest")] {
+                process.write_all(part.as_bytes()).await.unwrap();
+                assert!(available(&mut held).is_none());
+                if is_head && !is_marked {
+                    barrier.record_save(later().await, false);
+                } else {
+                    barrier.record_failure(later().await, "the quota is full", false);
+                }
+                assert_eq!(available(&mut held).unwrap().is_ok(), is_head || is_marked);
+            }
         }
     }
 

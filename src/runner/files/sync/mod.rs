@@ -9,6 +9,7 @@
 //! | way | what it carries | held by |
 //! |---|---|---|
 //! | a connection to the process | HTTP responses, event streams, WebSockets, MCP, A2A, raw TCP | [`Gate::hold`] |
+//! | a direct connection to a service's container | all that it sends | [`Gate::hold`] |
 //! | a connection from the process through a link | all that it sends | [`Gate::hold`] |
 //! | a call to another agent | its request, and an upgraded connection | [`Gate::pass`], then [`Gate::hold_request`] |
 //! | a call to the hub | messages, replies, partial output, commits, acknowledgements | [`Gate::before_hub_call`] |

@@ -141,22 +141,30 @@ fn a_log_is_saved_later_and_holds_no_output() {
     }
     assert!(settle(&mut replica));
     replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
-    for name in others {
+    for (size, name) in (1..).zip(others) {
+        append(&replica, log);
         assert!(settle(&mut replica));
         append(&replica, log);
         assert!(replica.is_saved());
+        assert_eq!(saved(&mut replica, log), 2 * size - 1);
+        // The log joins the save of any other change.
         append(&replica, name);
         assert!(!replica.is_saved(), "{name}");
         replica.save();
-        assert_eq!([saved(&mut replica, name), saved(&mut replica, log)], [2, 1]);
+        assert_eq!(
+            [saved(&mut replica, name), saved(&mut replica, log)],
+            [2, 2 * size + 1]
+        );
     }
+    append(&replica, log);
+    assert_eq!(replica.cut(), Ok(Cut::Unchanged));
     replica.tracker.logs_due = Instant::now();
     assert!(replica.tracker.is_due(&replica.shims));
     replica.save();
-    assert_eq!(saved(&mut replica, log), 3);
+    assert_eq!(saved(&mut replica, log), 6);
 
     replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
     append(&replica, log);
     replica.save_last();
-    assert_eq!(saved(&mut replica, log), 4);
+    assert_eq!(saved(&mut replica, log), 7);
 }

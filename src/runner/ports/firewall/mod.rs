@@ -4,7 +4,6 @@
 //! restores the table if it was deleted, and lists the ports that replicas listen on. [`table`] explains the rules.
 
 mod commands;
-mod netlink;
 mod table;
 
 use std::{
@@ -18,7 +17,7 @@ use caps::{CapSet, Capability};
 use tokio::{sync::watch, time::sleep};
 
 use self::commands::{Command, NO_PORT, Sender};
-pub use self::table::install;
+pub(super) use self::table::install;
 use super::{ownership::Ownership, sockets};
 use crate::{
     blocking,

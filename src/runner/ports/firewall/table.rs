@@ -17,11 +17,16 @@ use std::{
 use netlink_bindings::nftables::{CtKeys, MetaKeys, PayloadBase};
 use nix::libc;
 
-use super::{
-    commands::{COMMAND_NETWORK, Command},
-    netlink::{self, Chain, Field, Set, Step, USER_TYPE},
+use super::commands::{COMMAND_NETWORK, Command};
+use crate::{
+    model::BRIDGE_PREFIX,
+    ports::{
+        conditions::{
+            ACK, ADDRESS, STATUS_DNAT, SYN, family, handshake, has_bit, ipv4, is, loopback, protocol, tcp,
+        },
+        netlink::{self, Chain, Field, Set, Step, USER_TYPE},
+    },
 };
-use crate::model::BRIDGE_PREFIX;
 
 const MARK_TYPE: u32 = 19;
 const PORT_TYPE: u32 = 13;
@@ -65,57 +70,12 @@ const USER: Field = Field::Meta(MetaKeys::Skuid);
 const MARK: Field = Field::Connection(CtKeys::Mark);
 const SOURCE_PORT: Field = Field::Header(PayloadBase::TransportHeader, 0, 2);
 const PORT: Field = Field::Header(PayloadBase::TransportHeader, 2, 2);
-const ADDRESS: Field = Field::Header(PayloadBase::NetworkHeader, 16, 4);
 const ADDRESS_V6: Field = Field::Header(PayloadBase::NetworkHeader, 24, 16);
 
 /// The mark of root's connections: "quor". Zero is the mark of all other hosts.
 const ROOT: u32 = 0x7175_6f72;
 
-const SYN: u8 = 0x02;
-const ACK: u8 = 0x10;
 const STATE_UNTRACKED: u32 = 1 << 6;
-const STATUS_DNAT: u32 = 1 << 5;
-
-fn is(field: Field, number: u32) -> Step {
-    Step::Is(field, number.to_ne_bytes().into())
-}
-
-fn has_bit(key: CtKeys, bit: u32, is_set: bool) -> Step {
-    let value = if is_set { bit } else { 0 };
-    Step::Masked(
-        Field::Connection(key),
-        bit.to_ne_bytes().into(),
-        value.to_ne_bytes().into(),
-    )
-}
-
-fn protocol(number: i32) -> Step {
-    Step::Is(Field::Meta(MetaKeys::L4Proto), vec![number as u8])
-}
-
-fn tcp() -> Step {
-    protocol(libc::IPPROTO_TCP)
-}
-
-fn handshake(flags: u8) -> Step {
-    Step::Masked(
-        Field::Header(PayloadBase::TransportHeader, 13, 1),
-        vec![SYN | ACK],
-        vec![flags],
-    )
-}
-
-fn loopback() -> Step {
-    is(Field::Meta(MetaKeys::Oif), 1)
-}
-
-fn family(number: i32) -> Step {
-    Step::Is(Field::Meta(MetaKeys::Nfproto), vec![number as u8])
-}
-
-fn ipv4() -> Step {
-    family(libc::NFPROTO_IPV4)
-}
 
 fn bridge(interface: MetaKeys) -> Step {
     Step::Is(Field::Meta(interface), BRIDGE_PREFIX.into())
@@ -166,7 +126,7 @@ fn command(command: Command) -> Vec<Step> {
 ///
 /// # Errors
 /// The kernel's.
-pub fn install() -> io::Result<()> {
+pub(crate) fn install() -> io::Result<()> {
     let chain = |name, hook, rules| Chain { name, hook, rules };
     let to_link = |family: Step, address: Step| {
         let is_foreign = Step::NotIn(&LINKED, vec![USER, PORT]);

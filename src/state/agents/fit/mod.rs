@@ -177,7 +177,9 @@ impl<'a> FeasibilityChecker<'a> {
         if self.spec.has_code_parts() && !capabilities.is_0_5_or_later() {
             return Err(FilterFailure::CannotJoinParts);
         }
-        if self.spec.needs_tcp_streams() && !capabilities.is_0_5_or_later() {
+        if (self.spec.needs_tcp_streams() || self.spec.holds_direct_connections())
+            && !capabilities.is_0_5_or_later()
+        {
             return Err(FilterFailure::CannotCarryTcp);
         }
         self.anti_affinity(offer.container)?;

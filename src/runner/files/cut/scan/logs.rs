@@ -1,12 +1,13 @@
-//! Keeps the writes to `files.logs` out of most scans, so that they delay no output and cause no pause.
+//! Lets scans skip the writes to `files.logs`, so that those alone delay no output and cause no pause.
 //!
-//! A cut then has an earlier state of a log than of the other files. A log that is created, renamed or deleted is read at once.
+//! A cut in which any other file has changed reads the logs too. A file that only looks like a log may be a store's journal, which
+//! must not be older than that store's data.
 
 use std::{collections::BTreeMap, mem, path::Path, sync::Arc};
 
 use rustix::fs::FileType;
 
-use super::Scanner;
+use super::{ScanError, Scanner};
 use crate::files::changes::Check;
 
 #[derive(Default)]
@@ -24,6 +25,16 @@ impl Scanner {
                 self.mark(path, check);
             }
         }
+    }
+
+    /// Stops skipping logs if the draft has another change. Returns the number of bytes that it has read.
+    pub(crate) fn catch_up_with_logs(&mut self) -> Result<u64, ScanError> {
+        if !self.logs.is_deferring || self.draft.changed().all(|path| self.scope.is_log(path)) {
+            return Ok(0);
+        }
+        let is_behind = self.has_deferred_logs();
+        self.defer_logs(false);
+        if is_behind { self.scan() } else { Ok(0) }
     }
 
     pub(crate) fn has_deferred_logs(&self) -> bool {

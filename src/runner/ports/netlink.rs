@@ -17,7 +17,10 @@ use nix::libc;
 const SET_SIZE: u32 = 1 << 17;
 
 /// After connection tracking and NAT, and before the usual filters.
-const PRIORITY: i32 = -10;
+const FILTER_PRIORITY: i32 = -10;
+
+/// Before the usual rules for NAT, of which only the first match counts.
+const NAT_PRIORITY: i32 = -110;
 
 /// `NFTA_SET_TIMEOUT`.
 const SET_TIMEOUT: u16 = 11;
@@ -32,6 +35,8 @@ const FIRST_REGISTER: u32 = Registers::Reg3200 as u32;
 pub(super) enum Field {
     Meta(MetaKeys),
     Connection(CtKeys),
+    /// The destination address before NAT, in this family.
+    OriginalDestination(i32),
     /// The offset and the length in a header.
     Header(PayloadBase, u32, u32),
 }
@@ -51,6 +56,13 @@ pub(super) enum Step {
     Mark(u32),
     /// Sets the mark to a hash of a field. `nft` could not load a saved ruleset in which a user id itself becomes the mark.
     MarkWith(Field),
+    /// A socket would receive the packet.
+    HasSocket,
+    /// Sends the connection to this port of its interface.
+    Redirect(u16),
+    /// Replaces the connection's source address, or its destination address, with a field of this family.
+    SourceNat(i32, Field),
+    DestinationNat(i32, Field),
     Jump(&'static CStr),
     Return,
     Drop,
@@ -73,6 +85,18 @@ pub(super) struct Chain {
     /// A chain without a hook is reached only by a jump.
     pub hook: Option<i32>,
     pub rules: Vec<Vec<Step>>,
+}
+
+impl Chain {
+    fn is_nat(&self) -> bool {
+        let is_nat = |step: &Step| {
+            matches!(
+                step,
+                Step::Redirect(_) | Step::SourceNat(..) | Step::DestinationNat(..)
+            )
+        };
+        self.rules.iter().flatten().any(is_nat)
+    }
 }
 
 /// Creates a table or replaces its rules, in one transaction. The elements of its sets stay.
@@ -124,11 +148,16 @@ pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Resu
         let mut request = batch.request().set_create().op_newchain_do(&inet);
         let attributes = request.encode().push_table(table).push_name(chain.name);
         if let Some(hook) = chain.hook {
+            let (kind, priority) = if chain.is_nat() {
+                (c"nat", NAT_PRIORITY)
+            } else {
+                (c"filter", FILTER_PRIORITY)
+            };
             attributes
-                .push_type(c"filter")
+                .push_type(kind)
                 .nested_hook()
                 .push_num(hook as u32)
-                .push_priority(PRIORITY);
+                .push_priority(priority);
         }
     }
     for chain in chains {
@@ -167,6 +196,15 @@ fn load<P: Pusher>(mut list: PushExprListAttrs<P>, fields: &[Field]) -> PushExpr
                 .push_dreg(register)
                 .push_key(key as u32)
                 .end_nested(),
+            Field::OriginalDestination(family) => {
+                // `NFT_CT_DST_IP` and `NFT_CT_DST_IP6`.
+                let key = if family == libc::NFPROTO_IPV4 { 20 } else { 22 };
+                next.nested_data_ct()
+                    .push_dreg(register)
+                    .push_key(key)
+                    .push_direction(0)
+                    .end_nested()
+            }
             Field::Header(base, offset, length) => {
                 let payload = next
                     .nested_data_payload()
@@ -197,21 +235,26 @@ fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprList
         Step::NotIn(set, key) => look_up(load(list, key), set, LookupFlags::Invert as u32),
         Step::Add(set, key) => change(load(list, key), set, 1),
         Step::Remove(set, key) => change(load(list, key), set, 2),
-        Step::Mark(mark) => {
-            let immediate = list
-                .nested_elem()
-                .nested_data_immediate()
-                .push_dreg(FIRST_REGISTER);
-            set_mark(
-                immediate
-                    .nested_data()
-                    .push_value(&mark.to_ne_bytes())
-                    .end_nested()
-                    .end_nested()
-                    .end_nested(),
+        Step::Mark(mark) => set_mark(load_value(list, &mark.to_ne_bytes())),
+        Step::MarkWith(field) => set_mark(hash(load(list, &[*field]))),
+        Step::HasSocket => {
+            // Loading any property of the socket ends the rule if there is none.
+            let (is_transparent, destination) = ((1, 0), (2, FIRST_REGISTER));
+            encode(list, c"socket", None, &[is_transparent, destination])
+        }
+        Step::Redirect(port) => {
+            const PORT_REGISTER: u16 = 1;
+            encode(
+                load_value(list, &port.to_be_bytes()),
+                c"redir",
+                None,
+                &[(PORT_REGISTER, FIRST_REGISTER)],
             )
         }
-        Step::MarkWith(field) => set_mark(hash(load(list, &[*field]))),
+        Step::SourceNat(family, address) => translate(load(list, &[*address]), libc::NFT_NAT_SNAT, *family),
+        Step::DestinationNat(family, address) => {
+            translate(load(list, &[*address]), libc::NFT_NAT_DNAT, *family)
+        }
         Step::Jump(chain) => decide(list, VerdictCode::Jump, Some(chain)),
         Step::Return => decide(list, VerdictCode::Return, None),
         Step::Drop => decide(list, VerdictCode::Drop, None),
@@ -222,6 +265,31 @@ fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprList
             RejectInetCode::IcmpxAdminProhibited as u8,
         ),
     }
+}
+
+fn load_value<P: Pusher>(list: PushExprListAttrs<P>, value: &[u8]) -> PushExprListAttrs<P> {
+    let immediate = list
+        .nested_elem()
+        .nested_data_immediate()
+        .push_dreg(FIRST_REGISTER);
+    immediate
+        .nested_data()
+        .push_value(value)
+        .end_nested()
+        .end_nested()
+        .end_nested()
+}
+
+fn translate<P: Pusher>(list: PushExprListAttrs<P>, kind: i32, family: i32) -> PushExprListAttrs<P> {
+    const TYPE: u16 = 1;
+    const FAMILY: u16 = 2;
+    const ADDRESS_REGISTER: u16 = 3;
+    let numbers = [
+        (TYPE, kind as u32),
+        (FAMILY, family as u32),
+        (ADDRESS_REGISTER, FIRST_REGISTER),
+    ];
+    encode(list, c"nat", None, &numbers)
 }
 
 fn compare<P: Pusher>(list: PushExprListAttrs<P>, value: &[u8]) -> PushExprListAttrs<P> {
