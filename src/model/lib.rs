@@ -77,6 +77,7 @@ pub use agents::schedule::*;
 pub use agents::sleep::*;
 pub use agents::spec::validation::*;
 pub use agents::spec::*;
+pub use agents::sync::MOVE_AFTER_SECONDS;
 pub use bundles::*;
 pub use checkpoints::blob::*;
 pub use checkpoints::blob_owner::*;

@@ -10,7 +10,9 @@ use super::{
 
 typed_id!(
     /// A migration's id. Later migrations have higher ids.
-    MigrationId, "m", "a migration"
+    MigrationId,
+    "m",
+    "a migration"
 );
 
 /// How a replica is handed over to another container.

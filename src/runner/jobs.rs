@@ -199,7 +199,7 @@ impl Actor {
             generation: order.generation,
             restarts,
             outcome,
-            sync_boot: order.spec.is_sync().then(boot_id),
+            sync_boot: order.spec.holds_job_result().then(boot_id),
         };
         let home = self.context.facilities.dirs.home(self.id);
         let written = blocking(move || attempt.write(&home)).await;

@@ -32,7 +32,7 @@ use self::rules::text;
 pub use self::{
     deadline::GATEWAY_IDLE,
     public::{AmbiguousRedirect, Forwarded, PublicRequest},
-    splice::{splice_for_gateway, splice_lasting},
+    splice::{splice_direct, splice_for_gateway, splice_lasting},
     upstream::{Release, Upstream},
 };
 pub use super::serving::idle_timer::IdleTimer;

@@ -33,6 +33,8 @@ struct Patience {
     linger: Duration,
     /// How long the caller's bytes are discarded after the target has stopped reading.
     discard: Duration,
+    /// How long the caller may stay silent after the target has closed.
+    orphaned: Duration,
 }
 
 impl Patience {
@@ -41,6 +43,7 @@ impl Patience {
         silent: SILENT,
         linger: LINGER,
         discard: STALLED,
+        orphaned: Duration::MAX,
     };
 }
 
@@ -84,6 +87,24 @@ pub async fn splice_lasting(
         silent: Duration::MAX,
         linger: Duration::from_millis(100),
         discard: LINGER,
+        ..Patience::CALL
+    };
+    splice_within(caller, target, patience).await
+}
+
+/// Like [`splice_lasting`], for a caller that nobody has authenticated. It must not keep a connection that the target has given up.
+pub async fn splice_direct(
+    caller: impl AsyncRead + AsyncWrite,
+    target: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let patience = Patience {
+        stalled: Duration::from_secs(3600),
+        silent: Duration::MAX,
+        linger: Duration::from_millis(100),
+        // An early response may be waiting for a save.
+        discard: Duration::from_secs(30),
+        // As Linux's `tcp_fin_timeout`.
+        orphaned: Duration::from_secs(60),
     };
     splice_within(caller, target, patience).await
 }
@@ -98,9 +119,11 @@ async fn splice_within(
         silent,
         linger,
         discard,
+        orphaned,
     } = patience;
     let ((mut from_caller, to_caller), (from_target, to_target)) = (split(caller), split(target));
     let moved = Notify::new();
+    let has_ended = Notify::new();
     let up = async {
         let mut carried = carry(&mut from_caller, to_target, &moved, stalled).await;
         if matches!(&carried, Err(Broke::Writing(error)) if error.kind() != io::ErrorKind::TimedOut) {
@@ -113,7 +136,10 @@ async fn splice_within(
     };
     let down = async {
         match carry(from_target, to_caller, &moved, stalled).await {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                has_ended.notify_one();
+                Ok(())
+            }
             Err(Broke::Writing(error)) => Err(error),
             Err(Broke::Reading(error)) => {
                 tokio::time::sleep(linger).await;
@@ -121,11 +147,20 @@ async fn splice_within(
             }
         }
     };
-    let silent = async { while timeout(silent, moved.notified()).await.is_ok() {} };
+    let silent = async {
+        tokio::select! {
+            () = until_silent(&moved, silent) => {}
+            () = has_ended.notified(), if orphaned < silent => until_silent(&moved, orphaned).await,
+        }
+    };
     tokio::select! {
         both = async { tokio::try_join!(up, down) } => both.map(drop),
         () = silent => Err(io::ErrorKind::TimedOut.into()),
     }
+}
+
+async fn until_silent(moved: &Notify, limit: Duration) {
+    while timeout(limit, moved.notified()).await.is_ok() {}
 }
 
 async fn carry(
@@ -209,5 +244,14 @@ mod tests {
         caller.write_all(&[0; 4096]).await.unwrap();
         tokio::time::sleep(Duration::from_secs(3600)).await;
         target.read_exact(&mut [0; 4096]).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_direct_caller_cannot_keep_a_connection_that_the_target_has_closed() {
+        let ((_caller, near), (far, target)) = (duplex(BUFFER), duplex(BUFFER));
+        let mut spliced = pin!(splice_direct(near, far));
+        assert!(timeout(Duration::from_secs(86_400), &mut spliced).await.is_err());
+        drop(target);
+        assert!(timeout(Duration::from_secs(61), spliced).await.unwrap().is_err());
     }
 }

@@ -12,12 +12,16 @@ use crate::{
 
 typed_id!(
     /// An API token's id, which is the public part of the token.
-    TokenId, "t", "a token"
+    TokenId,
+    "t",
+    "a token"
 );
 
 typed_id!(
     /// A join token's id, which is the public part of the token.
-    JoinTokenId, "j", "a join token"
+    JoinTokenId,
+    "j",
+    "a join token"
 );
 
 /// SHA-256 of a token's secret half.

@@ -15,7 +15,9 @@ pub const MAX_REPLICAS: u32 = 1_000;
 
 typed_id!(
     /// An agent's id.
-    AgentId, "a", "an agent"
+    AgentId,
+    "a",
+    "an agent"
 );
 
 /// The desired state of an agent.

@@ -11,7 +11,9 @@ pub const MAX_EMERGENCY_REASON: usize = 200;
 
 typed_id!(
     /// An emergency stop's id.
-    EmergencyStopId, "x", "an emergency stop"
+    EmergencyStopId,
+    "x",
+    "an emergency stop"
 );
 
 /// The record of an emergency stop. It *covers* the agents that matched its selector when it was requested.

@@ -18,4 +18,4 @@ pub(super) mod rollout;
 pub(super) mod schedule;
 pub(super) mod sleep;
 pub(super) mod spec;
-mod sync;
+pub(crate) mod sync;

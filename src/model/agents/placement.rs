@@ -16,7 +16,9 @@ use crate::{
 
 typed_id!(
     /// A placement's id. Ids are assigned sequentially and never reused.
-    PlacementId, "p", "a placement"
+    PlacementId,
+    "p",
+    "a placement"
 );
 
 impl Default for PlacementId {

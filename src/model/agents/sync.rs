@@ -5,6 +5,9 @@ use crate::{AgentSpec, ContainerSpec, MountKind};
 /// The default of `files.logs`.
 const LOGS: &str = "*.log";
 
+/// How long a project waits for its engine by default. A reboot fits in.
+pub const MOVE_AFTER_SECONDS: u32 = 300;
+
 impl AgentSpec {
     /// Whether the runner holds the agent's output until its files are saved.
     ///
@@ -25,6 +28,20 @@ impl AgentSpec {
             !one.publish.is_empty() || !one.aliases.is_empty() || !one.networks.is_empty()
         };
         self.has_default_sync() && self.container.as_deref().is_some_and(is_reachable) && self.is_sync()
+    }
+
+    /// Whether a job's success is reported only after a save. The job runs again if that save is interrupted, and would repeat its
+    /// effects outside, so this is not part of the default.
+    pub fn holds_job_result(&self) -> bool {
+        self.is_job() && self.sync == Some(true)
+    }
+
+    /// How long its project waits for a failed engine before it moves, in seconds. Zero means for ever.
+    pub fn move_after_seconds(&self) -> u32 {
+        let stated = self.files_policy().and_then(|files| files.move_after_seconds);
+        stated
+            .or(self.holds_direct_connections().then_some(MOVE_AFTER_SECONDS))
+            .unwrap_or(0)
     }
 
     /// Whether its last save certainly has everything that it has acknowledged. Otherwise its disk may have the only copy.
@@ -144,6 +161,18 @@ mod tests {
         assert!(spec(json!({"sync": true, "files": {}})).log_patterns().is_empty());
         let published = created(json!({"ports": [80], "publish": [80]}));
         assert!(published.is_sync() && !published.saves_all_acknowledged());
+    }
+
+    #[test]
+    fn a_service_of_a_project_moves_by_default_only_while_it_has_sync() {
+        let data = json!([{"kind": "volume", "source": "data", "target": "/data"}]);
+        let container = json!({"project": "p", "aliases": ["db"], "mounts": data});
+        let mut db = spec(json!({"files": {}, "sync_by_default": true, "container": container}));
+        let id = db.service_id();
+        assert_eq!(db.move_after_seconds(), 300);
+        db.sync = Some(false);
+        assert_eq!(db.move_after_seconds(), 0);
+        assert_ne!(db.service_id(), id);
     }
 
     #[test]

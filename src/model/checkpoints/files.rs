@@ -57,7 +57,8 @@ pub struct FilesPolicy {
     #[schema(max_items = 64)]
     pub exclude_volumes: Vec<String>,
     /// How long a replica waits for the engine with its volumes before its project moves to another one. If any of the project's
-    /// agents with volumes has 0 or no value, the project waits for an admin.
+    /// agents with volumes has 0, the project waits for an admin. The default is 300 if `sync` holds the agent's direct
+    /// connections, and otherwise 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 31536000)]
     pub move_after_seconds: Option<u32>,
@@ -177,6 +178,10 @@ impl AgentSpec {
         match (&mut self.files, &current.files) {
             (Some(own), Some(theirs)) => {
                 own.move_after_seconds = own.move_after_seconds.or(theirs.move_after_seconds);
+                // Without an empty list, the default would stop waiting for files that are data.
+                if own.logs.is_none() && theirs.logs.as_ref().is_some_and(Vec::is_empty) {
+                    own.logs = Some(Vec::new());
+                }
                 own.inherit_choices(theirs);
             }
             (None, _) if self.handover == Handover::Cold => self.files.clone_from(&current.files),

@@ -13,7 +13,9 @@ use crate::{
 
 typed_id!(
     /// A container's id. It is stable across address changes, sessions and restarts.
-    ContainerId, "c", "a container"
+    ContainerId,
+    "c",
+    "a container"
 );
 
 /// The lifecycle state of a container.

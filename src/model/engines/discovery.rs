@@ -24,7 +24,9 @@ pub const OPEN_ENGINE_PORT: u16 = 2375;
 
 typed_id!(
     /// A network scan's id.
-    ScanId, "s", "a scan"
+    ScanId,
+    "s",
+    "a scan"
 );
 
 /// Why a scan is not begun.

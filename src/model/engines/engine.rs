@@ -16,7 +16,9 @@ const MAX_URL: usize = 256;
 
 typed_id!(
     /// A Docker Engine's id.
-    EngineId, "e", "an engine"
+    EngineId,
+    "e",
+    "an engine"
 );
 
 /// Why a text is not an engine's address.

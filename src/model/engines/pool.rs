@@ -15,7 +15,9 @@ use crate::{
 
 typed_id!(
     /// A pool's id. The pool's containers are labelled with it on their engines.
-    PoolId, "o", "a pool"
+    PoolId,
+    "o",
+    "a pool"
 );
 
 /// The label with the id of the pool that has made a container. Other clusters leave such a container alone.

@@ -314,6 +314,8 @@ impl AgentSpec {
             .flat_map(|one| one.json())
             // An earlier container may have a runner that cannot save volumes.
             .chain(self.keeps_files().then_some(1))
+            // It may also lack the rules that send connections through its runner.
+            .chain(self.holds_direct_connections().then_some(2))
             .chain(kept.unwrap_or_default().into_bytes())
             .fold(0xcbf2_9ce4_8422_2325, step);
         Some(format!("{}:{hash:016x}", self.name))

@@ -56,6 +56,8 @@ pub(super) enum Step {
     Mark(u32),
     /// Sets the mark to a hash of a field. `nft` could not load a saved ruleset in which a user id itself becomes the mark.
     MarkWith(Field),
+    /// The packet's destination is an address of this host.
+    IsForThisHost,
     /// A socket would receive the packet.
     HasSocket,
     /// Sends the connection to this port of its interface.
@@ -237,6 +239,11 @@ fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprList
         Step::Remove(set, key) => change(load(list, key), set, 2),
         Step::Mark(mark) => set_mark(load_value(list, &mark.to_ne_bytes())),
         Step::MarkWith(field) => set_mark(hash(load(list, &[*field]))),
+        Step::IsForThisHost => {
+            let (register, address_type, of_destination) = ((1, FIRST_REGISTER), (2, 3), (3, 2));
+            let found = encode(list, c"fib", None, &[register, address_type, of_destination]);
+            compare(found, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
+        }
         Step::HasSocket => {
             // Loading any property of the socket ends the rule if there is none.
             let (is_transparent, destination) = ((1, 0), (2, FIRST_REGISTER));

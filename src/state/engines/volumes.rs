@@ -198,7 +198,7 @@ impl State {
     pub(super) fn move_delay(&self, project: &Name) -> Option<Duration> {
         let following = self.following(&self.project_agents(project));
         let longest = following.iter().try_fold(0, |longest, (agent, _)| {
-            let own = agent.spec.files_policy()?.move_after_seconds?;
+            let own = agent.spec.move_after_seconds();
             (own > 0).then_some(own.max(longest))
         });
         Some(Duration::from_secs(longest?.into()))

@@ -190,7 +190,8 @@ async fn a_job_succeeds_only_if_its_files_are_saved() {
     stage.add_process("a").await;
     for (name, bytes, exit_code) in [("small", 1_000, Some(0)), ("large", 5_000_000, None)] {
         let script = format!("head -c {bytes} /dev/urandom >$QUORATE_STATE_DIR/result");
-        let fields = json!({"kind": "job", "checkpoint": {"directory": true, "every_seconds": 3600}});
+        let fields =
+            json!({"kind": "job", "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600}});
         stage.deploy(name, &script, fields).await;
         let job = stage.until(name, |job| job.state.is_terminal()).await;
         let replica = &job.replicas[0];

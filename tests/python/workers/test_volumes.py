@@ -165,7 +165,6 @@ class Shop(CommandLineTest):
 
         self.add(second)
         for service in ("db", "cache", "web"):
-            self.assertEqual(self.get("agent", "get", f"shop-{service}")["spec"]["files"]["move_after_seconds"], 300)
             # Only a response that waits for a save can then cause one.
             self.cli("agent", "update", f"shop-{service}", "--move-after", "1s", "--set", "checkpoint.every=1h")
         confirmed = []

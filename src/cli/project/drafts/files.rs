@@ -3,10 +3,7 @@
 //! The managers' defaults decide whether a new agent keeps its files. The program's source code is never searched, because a wrong
 //! guess would lose data.
 
-use crate::model::{AgentSpec, Handover, Mount, MountKind, Versions, text::escaped};
-
-/// How long a project waits for its engine by default. A reboot fits in.
-const MOVE_AFTER_SECONDS: u32 = 300;
+use crate::model::{AgentSpec, Handover, MOVE_AFTER_SECONDS, Mount, MountKind, Versions, text::escaped};
 
 /// Gives a draft the settings that the managers would, because its exclusions, its release command and its notices depend on them.
 /// If another setting `needs_files`, an agent that has never stated `files` gets them too.
@@ -61,16 +58,13 @@ pub(crate) fn fit_volumes(
                 .iter()
                 .filter(|one| own.saves_volume(one) && is_shared(one));
             files.exclude_volumes.extend(shared.map(|one| one.target.clone()));
+            // Without `sync`, several services would each go back to their own last save, so a person decides.
+            files.move_after_seconds = files
+                .move_after_seconds
+                .or((is_whole && all.len() == 1 && !own.may_overlap()).then_some(MOVE_AFTER_SECONDS));
         }
-        // Without `sync`, several services would each go back to their own last save, so a person decides.
-        let moves = is_whole && all.len() == 1 && !own.may_overlap() || is_held(spec);
-        if let Some(files) = spec
-            .files
-            .as_mut()
-            .filter(|files| files.keep && moves && may_have_volumes(own))
-        {
-            files.move_after_seconds.get_or_insert(MOVE_AFTER_SECONDS);
-        }
+        let stated = spec.files_policy().and_then(|files| files.move_after_seconds);
+        let move_after = stated.or(is_held(spec).then_some(MOVE_AFTER_SECONDS));
         for mount in own
             .mounts()
             .iter()
@@ -84,10 +78,7 @@ pub(crate) fn fit_volumes(
                 () if !own.keeps_files() => Some("pass --keep-files to change that"),
                 () => (!own.saves_volume(mount)).then_some("it is excluded"),
             };
-            let result = match (
-                obstacle,
-                spec.files_policy().and_then(|files| files.move_after_seconds),
-            ) {
+            let result = match (obstacle, move_after) {
                 (Some(why), _) => format!("is not saved, and ties the project to its engine: {why}"),
                 (None, None | Some(0)) => {
                     "is saved; with `--move-after 5m`, the project leaves a failed engine by itself".into()

@@ -111,7 +111,7 @@ impl Lists {
         let new = assignments(state, &placements);
         self.told
             .extend(new.iter().map(|one| (one.placement, one.clone())));
-        let (mut ahead, mut inputs) = self.acquire_specs(state, &new, keyring);
+        let (mut ahead, mut inputs) = self.acquire_specs(state, id, &new, keyring);
         self.release_specs(&old);
         if checks_all_inputs {
             inputs = self.input_uses.keys().cloned().collect();
@@ -173,6 +173,7 @@ impl Lists {
     fn acquire_specs(
         &mut self,
         state: &State,
+        id: ContainerId,
         entries: &[Assignment],
         keyring: &Keyring,
     ) -> (VecDeque<FromManager>, BTreeSet<InputKey>) {
@@ -190,7 +191,10 @@ impl Lists {
                 continue;
             };
             // During an upgrade, a runner of 0.4.0 would ignore `sync_by_default`.
-            if spec.sync.is_none() && spec.is_sync() {
+            let is_new = state
+                .container(id)
+                .is_some_and(|one| one.capabilities.is_0_5_or_later());
+            if !is_new && spec.sync.is_none() && spec.is_sync() {
                 Arc::make_mut(&mut spec).sync = Some(true);
             }
             let inputs: Vec<InputKey> = spec.inputs().map(|(key, _)| key).collect();

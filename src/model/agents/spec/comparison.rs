@@ -52,6 +52,7 @@ impl AgentSpec {
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()
             && self.holds_direct_connections() == other.holds_direct_connections()
+            && self.holds_job_result() == other.holds_job_result()
             && self.log_patterns() == other.log_patterns()
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.

@@ -81,7 +81,7 @@ pub(crate) fn output_of(service: StreamService) -> Option<(ProxyTarget, Via)> {
 
 /// Whether an exit code may be reported only after the save that follows the exit. A failure promises nothing about the files.
 pub(crate) fn holds_result(spec: &AgentSpec, code: Option<u8>) -> bool {
-    spec.is_sync() && spec.is_job() && code == Some(0) && !planted!(EarlyOutput)
+    spec.holds_job_result() && code == Some(0) && !planted!(EarlyOutput)
 }
 
 /// The gate of one process. The default lets everything pass.

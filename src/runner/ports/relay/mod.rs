@@ -9,7 +9,7 @@ use std::{
     future::pending,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::table::install;
 use crate::{
-    files::sync::Gate, http::proxy::splice_lasting, liveness::lease::Lease, model::AgentSpec,
+    files::sync::Gate, http::proxy::splice_direct, liveness::lease::Lease, model::AgentSpec,
     task::spawn_boxed, wire::RelayedTcp,
 };
 
@@ -37,7 +37,7 @@ const LAST_BYTES: Duration = Duration::from_secs(30);
 /// The pause after a failure to accept, such as for a lack of open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-const UNHELD: &str = "its direct connections do not wait for saves, because its container lacks the nftables table `inet quorate_relay`";
+const UNHELD: &str = "its direct connections do not wait for saves, because its container lacks the nftables table `inet quorate_relay` (the leader's log has the cause)";
 
 /// The listeners for one process. There are none unless its connections are held.
 #[derive(Default)]
@@ -93,6 +93,7 @@ impl Relay {
             lease,
             exited: exited.clone(),
             connections: Semaphore::new(MAX_CONNECTIONS as usize),
+            reported_full: Once::new(),
         });
         let accepted = join_all(
             self.listeners
@@ -109,6 +110,7 @@ struct Carrier {
     lease: Option<Lease>,
     exited: CancellationToken,
     connections: Semaphore,
+    reported_full: Once,
 }
 
 impl Carrier {
@@ -125,11 +127,19 @@ impl Carrier {
     async fn carry(self: Arc<Self>, client: TcpStream) -> Option<()> {
         let route = route_of(&client);
         let client = RelayedTcp::new(client).ok()?;
-        let _permit = self.connections.try_acquire().ok()?;
+        let Ok(_permit) = self.connections.try_acquire() else {
+            let report = || {
+                tracing::warn!(
+                    "a replica has {MAX_CONNECTIONS} direct connections, so further ones are reset"
+                )
+            };
+            self.reported_full.call_once(report);
+            return None;
+        };
         let carried = async {
             let (socket, address) = route?;
             let server = RelayedTcp::new(socket.connect(address).await?)?;
-            splice_lasting(client, self.gate.hold(server)).await
+            splice_direct(client, self.gate.hold(server)).await
         };
         let fenced = async {
             match &self.lease {

@@ -79,7 +79,13 @@ pub(crate) fn install() -> io::Result<()> {
     // A port without a server must refuse connections, because scripts wait for a service by connecting to it.
     let redirect = vec![
         skip_local(),
-        vec![tcp(), is_on(), Step::HasSocket, Step::Redirect(PORT)],
+        vec![
+            tcp(),
+            is_on(),
+            Step::IsForThisHost,
+            Step::HasSocket,
+            Step::Redirect(PORT),
+        ],
     ];
     // A server may begin to listen just after that lookup.
     let is_direct = has_bit(CtKeys::Status, STATUS_DNAT, false);
