@@ -222,7 +222,7 @@ client:
 	install -m 755 target/$(PROFILE)/quorate-cli dist/client/quorate
 
 ## Build that client for a Mac with Apple silicon, on Linux
-# It writes dist/macos-arm64/quorate, and installs its own Rust and Zig in target/macos.
+# It writes dist/macos-arm64/quorate, adds that target to Rust, and installs Zig in target/macos.
 client-macos:
 	@.ci/prepare macos
 	PATH="$(CURDIR)/target/macos/bin:$(CURDIR)/target/zigbuild/bin:$$PATH" cargo-zigbuild build --profile $(PROFILE) --locked \

@@ -8,7 +8,7 @@ use quorate_consensus as consensus;
 use quorate_manager::session;
 use quorate_runtime::{config, wire};
 use quorate_security::probe;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// Changed seeds for each target.
 const ROUNDS: usize = 4_000;

@@ -104,7 +104,7 @@ fn posted(asked: NewMessage) {
         return;
     };
     let message = Message::of_cluster(1, Timestamp(1), post);
-    let bytes = postcard::to_stdvec(&message).expect("a message can be written");
+    let bytes = postcard::to_vec(&message).expect("a message can be written");
     assert_eq!(
         postcard::from_bytes::<Message>(&bytes).expect("and read"),
         message
@@ -163,7 +163,7 @@ fn applied(command: Command) {
         key: None,
         command,
     };
-    let bytes = postcard::to_stdvec(&proposal).expect("a proposal can be written");
+    let bytes = postcard::to_vec(&proposal).expect("a proposal can be written");
     let read: Proposal = postcard::from_bytes(&bytes).expect("and read");
     assert_eq!(read, proposal);
     let mut state = State::default();

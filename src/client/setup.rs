@@ -12,7 +12,6 @@ use reqwest::{
 };
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
@@ -173,7 +172,7 @@ impl ClientBuilder {
         let tls = trust(self.ca.as_deref())?;
         let http = reqwest::Client::builder()
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-            .use_preconfigured_tls(tls.clone())
+            .tls_backend_preconfigured(tls.clone())
             .no_proxy()
             .dns_resolver(Arc::new(dns::Resolver))
             .redirect(reqwest::redirect::Policy::none())
@@ -255,7 +254,7 @@ fn trust(ca: Option<&str>) -> Result<ClientConfig, ClientError> {
             return Err(unusable("the PEM data contains no certificate".into()));
         }
     }
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(quorate_runtime::crypto::provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(error.to_string()))?

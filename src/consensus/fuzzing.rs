@@ -172,7 +172,7 @@ fn asked<Q: PeerRequest>(question: &Q) -> RequestFrame {
     RequestFrame {
         number: 1,
         id: Q::ID,
-        body: postcard::to_stdvec(question).expect("a question encodes").into(),
+        body: postcard::to_vec(question).expect("a question encodes").into(),
         sent: 400,
         limit: 2_000,
     }
@@ -291,7 +291,7 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     }
     let mut payload = Vec::new();
     state.write_to(&mut payload).expect("memory");
-    let meta = postcard::to_stdvec(&meta()).expect("a head can be written");
+    let meta = postcard::to_vec(&meta()).expect("a head can be written");
     let mut raw = vec![0];
     format::write(&mut raw, 3, &meta, |out| out.write_all(&payload)).expect("memory");
     // Well below 256 bytes.

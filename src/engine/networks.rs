@@ -214,7 +214,7 @@ impl EngineAccess {
         aliases: Vec<String>,
     ) -> Result<(), EngineCallError> {
         let request = NetworkConnectRequest {
-            container: Some(container),
+            container,
             endpoint_config: Some(EndpointSettings {
                 aliases: (!aliases.is_empty()).then_some(aliases),
                 ..Default::default()
@@ -241,7 +241,7 @@ impl EngineAccess {
         force: bool,
     ) -> Result<(), EngineCallError> {
         let request = NetworkDisconnectRequest {
-            container: Some(container),
+            container,
             force: Some(force),
         };
         self.run(endpoint, async move |connection| {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use bollard::{
-    models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountTypeEnum},
+    models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, MountType},
     query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions},
 };
 use serde_json::json;
@@ -284,6 +284,7 @@ impl PoolEngine {
         self.connection
             .call(Step::change("starting a container"), started)
             .await
+            .map(drop)
             .map_err(of_making)
     }
 
@@ -356,9 +357,9 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
 fn mount(volume: &Volume) -> Mount {
     Mount {
         typ: Some(if volume.is_bind() {
-            MountTypeEnum::BIND
+            MountType::BIND
         } else {
-            MountTypeEnum::VOLUME
+            MountType::VOLUME
         }),
         source: volume.source.clone(),
         target: Some(volume.target.clone()),

@@ -159,7 +159,7 @@ impl PoolEngine {
         address: Option<String>,
     ) -> Result<(), PoolError> {
         let request = NetworkConnectRequest {
-            container: Some(container.to_owned()),
+            container: container.to_owned(),
             endpoint_config: Some(EndpointSettings {
                 aliases: Some(spec.aliases.clone()),
                 ipam_config: address.map(|address| EndpointIpamConfig {

@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use bollard::{models::VolumeCreateOptions, query_parameters::RemoveVolumeOptions};
+use bollard::{models::VolumeCreateRequest, query_parameters::RemoveVolumeOptions};
 use tokio::sync::Mutex;
 
 use super::{
@@ -50,7 +50,7 @@ impl PoolEngine {
             return Ok(None);
         }
         let token = format!("{:032x}", rand::random::<u128>());
-        let request = VolumeCreateOptions {
+        let request = VolumeCreateRequest {
             name: Some(marker_of(volume)),
             labels: Some(HashMap::from([(LABEL.to_owned(), token)])),
             ..Default::default()

@@ -7,8 +7,7 @@ use std::{collections::HashMap, io};
 use bollard::{
     body_try_stream,
     models::{
-        self, ContainerCreateBody, MountTypeEnum, MountVolumeOptions, MountVolumeOptionsDriverConfig,
-        PortBinding,
+        self, ContainerCreateBody, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, PortBinding,
     },
     query_parameters::UploadToContainerOptionsBuilder,
 };
@@ -104,7 +103,7 @@ impl PoolEngine {
             .or(host.shm_size);
         if !has_host_network(pool) {
             let ports = port_bindings(spec);
-            body.exposed_ports = Some(ports.keys().map(|port| (port.clone(), HashMap::new())).collect());
+            body.exposed_ports = Some(ports.keys().cloned().collect());
             host.port_bindings = Some(ports);
         }
         body.hostname.clone_from(&spec.hostname);
@@ -276,9 +275,9 @@ fn mount(
     let is_volume = mount.kind != MountKind::Tmpfs;
     Ok(models::Mount {
         typ: Some(if is_volume {
-            MountTypeEnum::VOLUME
+            MountType::VOLUME
         } else {
-            MountTypeEnum::TMPFS
+            MountType::TMPFS
         }),
         source,
         target: Some(mount.target.clone()),

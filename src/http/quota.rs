@@ -36,7 +36,7 @@ pub struct QuotaPermit {
 fn take(count: &AtomicU64, amount: u64, most: u64) -> bool {
     let more = |taken: u64| taken.checked_add(amount).filter(|taken| *taken <= most);
     count
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, more)
         .is_ok()
 }
 

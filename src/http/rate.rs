@@ -55,7 +55,7 @@ impl Rates {
         let Some(bucket) = self.full_at.get(place) else {
             return true;
         };
-        let counted = bucket.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |full_at| {
+        let counted = bucket.try_update(Ordering::Relaxed, Ordering::Relaxed, |full_at| {
             let next = full_at.max(now).saturating_add(cost);
             (next - now <= nanos(BURST).max(cost)).then_some(next)
         });

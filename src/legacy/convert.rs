@@ -224,7 +224,7 @@ mod tests {
             7_u64,
             1_000_u64,
         );
-        postcard::from_bytes(&postcard::to_stdvec(&fields).unwrap()).unwrap()
+        postcard::from_bytes(&postcard::to_vec(&fields).unwrap()).unwrap()
     }
 
     #[test]

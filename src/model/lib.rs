@@ -55,6 +55,7 @@ pub use self::containers::session;
 pub use self::encoding::golden;
 pub use self::encoding::named;
 pub use self::encoding::unknown;
+pub use self::encoding::{DecodeError, EncodeError};
 pub use self::primitives::text;
 pub use access::authority::*;
 pub use access::code_flow::*;

@@ -13,14 +13,16 @@
 //! | `wire` | length-prefixed frames, and stream multiplexing over one connection | |
 //! | `config` | loads the configuration of managers and runners from files, the environment and flags | |
 //! | `telemetry` | logging, and the names of all metrics | `config` |
-//! | `otlp` | sends logs and spans to an OpenTelemetry collector; the only user of prost | `task` `backoff` `telemetry` `dns` `root_certificates` |
+//! | `otlp` | sends logs and spans to an OpenTelemetry collector; the only user of prost | `task` `backoff` `telemetry` `dns` `root_certificates` `crypto` |
 //! | `dns` | host name resolution without NSS; the only user of hickory-resolver | |
 //! | `root_certificates` | the root certificates of this system | |
+//! | `crypto` | the cryptography behind TLS | |
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 pub mod backoff;
 pub mod config;
+pub mod crypto;
 pub mod destinations;
 pub mod dns;
 pub mod interfaces;

@@ -7,6 +7,11 @@
 //! A manager sends this as it is, inside TLS, and the command line seals it. Age finds any byte that was changed afterwards. `End`,
 //! and the hash of each blob, show that nothing was lost before.
 
+#![expect(
+    deprecated,
+    reason = "existing backups and configurations have X25519 keys, which every release of `age` reads"
+)]
+
 use std::{
     fs::File,
     io::{self, BufReader, Read, Write},

@@ -15,7 +15,7 @@ impl Keyring {
     /// Encrypts a value into text for a cookie or a URL. It opens only with the same `context`.
     pub fn seal_for_browser(&self, context: &str, value: &impl Serialize) -> Option<String> {
         let nonce = rand::random::<[u8; NONCE_LEN]>();
-        let mut bytes = Zeroizing::new(postcard::to_stdvec(value).ok()?);
+        let mut bytes = Zeroizing::new(postcard::to_vec(value).ok()?);
         let key = derived_key(&self.ca(), KEY_PURPOSE).ok()?;
         key.seal_in_place_append_tag(
             Nonce::assume_unique_for_key(nonce),

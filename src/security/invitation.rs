@@ -94,7 +94,8 @@ impl fmt::Display for Invitation {
             gateway_ports: self.gateway_ports.clone(),
             expires_at: self.expires_at,
         };
-        let mut bytes = postcard::to_extend(&encoded, vec![FORMAT]).map_err(|_| fmt::Error)?;
+        let mut bytes = vec![FORMAT];
+        postcard::to_extend(&encoded, &mut bytes).map_err(|_| fmt::Error)?;
         let checksum = crc32fast::hash(&bytes);
         bytes.extend(checksum.to_be_bytes());
         write!(f, "{PREFIX}{}", BASE64URL_NOPAD.encode(&bytes))

@@ -83,5 +83,5 @@ const RUNNER_ORG: &str = "quorate-runner";
 /// Makes ring the process's crypto provider. Needed before anything uses TLS; may be called again.
 pub fn install_crypto() {
     // An error says that a provider is installed already, which is what is wanted.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = quorate_runtime::crypto::provider().install_default();
 }

@@ -8,8 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::BASE32_NOPAD;
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroize;
@@ -83,7 +83,7 @@ impl Drop for Secret {
 impl Secret {
     pub fn generate() -> Result<Self, TokenError> {
         let mut bytes = [0; SECRET_BYTES];
-        OsRng
+        SysRng
             .try_fill_bytes(&mut bytes)
             .map_err(|_| TokenError::Randomness)?;
         Ok(Secret(bytes))

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf};
 use quorate_archive::{Attributes, Packer};
 use quorate_client::{Client, ClientError};
 use quorate_model::{Blob, BundleId, RolloutState, digest};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use crate::{

@@ -16,7 +16,7 @@ use quorate_model::{
     JoinRole, JoinToken, JoinTokenId, ManagerId, Role, Timestamp, Token, TokenId,
     command::{ClusterCommand, Command, IdempotencyKey, Outcome},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::mpsc,
     task::spawn_local,

@@ -17,7 +17,7 @@ use quorate_model::{
     },
 };
 use quorate_state::State;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

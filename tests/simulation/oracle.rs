@@ -13,7 +13,7 @@ use quorate_model::{
     command::{Command, ConfigCommand, IdempotencyKey, Outcome, Precondition, Proposal, Rejection, Reply},
 };
 use quorate_state::State;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 /// Registers: few, so that operations meet.

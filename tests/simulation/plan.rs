@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_consensus::RaftSettings;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// A kind of trouble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use quorate_model::{
     whole_millis,
 };
 use quorate_state::State;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::{Instant, sleep};
 
 use crate::{

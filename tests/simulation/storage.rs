@@ -17,7 +17,7 @@ use quorate_consensus::{
     log_store::{Change, LogDisk},
     snapshot_store::{Files, SnapshotData},
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::plant::Plant;
 

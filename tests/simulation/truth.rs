@@ -41,7 +41,7 @@ pub fn print(bytes: &[u8]) -> u64 {
 
 /// A fingerprint of an entry, all of it.
 pub fn print_of(entry: &Entry) -> u64 {
-    print(&postcard::to_stdvec(entry).expect("what the log stores has this form"))
+    print(&postcard::to_vec(entry).expect("what the log stores has this form"))
 }
 
 impl Truth {

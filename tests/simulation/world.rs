@@ -14,7 +14,7 @@ use std::{
 
 use quorate_consensus::{BootstrapMode, Consensus, TypeConfig, log_store::LogStore};
 use quorate_model::{ManagerId, Revision};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 

@@ -60,7 +60,7 @@ impl Endpoint {
         roots
             .add(CertificateDer::from_pem_file(authority).with_context(unreadable)?)
             .with_context(unreadable)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(quorate_runtime::crypto::provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .context("ring has no protocol version in common with rustls")?

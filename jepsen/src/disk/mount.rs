@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use super::image::{Attributes, PAGE, Refusal};
@@ -67,11 +67,6 @@ fn kind(directory: bool) -> FileType {
     }
 }
 
-/// The permission bits of a mode.
-fn permissions(mode: u32) -> u16 {
-    (mode & 0o7777) as u16
-}
-
 macro_rules! answer {
     ($reply:ident, $result:expr, $value:pat => $then:expr) => {
         match $result {
@@ -98,25 +93,16 @@ impl Filesystem for Mounted {
         &self,
         _: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let changed = self.0.with(|image| {
-            if let Some(mode) = mode {
-                image.set_mode(number.0, permissions(mode))?;
+            if let Some(mode) = changes.mode {
+                image.set_mode(number.0, mode.bits())?;
             }
-            if let Some(size) = size {
+            if let Some(size) = changes.size {
                 image.truncate(number.0, size)?;
             }
             image.attributes(number.0)
@@ -124,9 +110,19 @@ impl Filesystem for Mounted {
         answer!(reply, changed, attributes => reply.attr(&TTL, &shown(attributes)));
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let made = self.0.with(|image| {
-            let at = image.make(parent.0, name, permissions(mode & !umask), true)?;
+            let at = image.make(parent.0, name, (mode & !umask).bits(), true)?;
             image.attributes(at)
         });
         answer!(reply, made, attributes => reply.entry(&TTL, &shown(attributes), GENERATION));
@@ -150,6 +146,7 @@ impl Filesystem for Mounted {
         to: INodeNo,
         as_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
@@ -162,7 +159,7 @@ impl Filesystem for Mounted {
         answer!(reply, renamed, () => reply.ok());
     }
 
-    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let opened = self.0.with(|image| image.open(number.0));
         answer!(reply, opened, () => reply.opened(FileHandle(self.0.opened(number.0)), FopenFlags::FOPEN_DIRECT_IO));
     }
@@ -172,13 +169,16 @@ impl Filesystem for Mounted {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let made = self.0.with(|image| {
-            let at = image.make(parent.0, name, permissions(mode & !umask), false)?;
+            let at = image.make(parent.0, name, (mode & !umask).bits(), false)?;
             image.open(at)?;
             image.attributes(at)
         });

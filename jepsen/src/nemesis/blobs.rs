@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

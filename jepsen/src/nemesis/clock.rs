@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use super::{Effect, Fault, NemesisContext};

@@ -121,7 +121,7 @@ async fn drain(ctx: &NemesisContext) -> Result<Effect> {
 }
 
 pub(super) async fn update(ctx: &NemesisContext, agents: [&'static str; 3]) -> Result<Effect> {
-    let version = ctx.chance(rand::Rng::random::<u32>).to_string();
+    let version = ctx.chance(rand::RngExt::random::<u32>).to_string();
     let mut states = Vec::new();
     for agent in agents {
         deploy(ctx, agent, &version).await?;

@@ -55,7 +55,7 @@ impl Fault for Power {
         let survives = if self.torn { 0.5 } else { 0.0 };
         let (mut lost, mut cuts) = (0, Vec::new());
         for (number, node) in nodes.iter().enumerate() {
-            let seed = ctx.chance(rand::Rng::random);
+            let seed = ctx.chance(rand::RngExt::random);
             let cut = match number {
                 0 => cut_while_dirty(node, survives, seed).await?,
                 // At once, whatever these have to lose.

@@ -7,7 +7,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use quorate_client::{Condition, Page};

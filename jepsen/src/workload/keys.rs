@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Hands out objects.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl<T: Default> Keys<T> {
     }
 
     /// One of the objects that have room, for one operation.
-    pub fn take(&self, rng: &mut impl Rng) -> Arc<Key<T>> {
+    pub fn take(&self, rng: &mut impl RngExt) -> Arc<Key<T>> {
         let mut inner = self.inner();
         inner
             .open

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use quorate_client::Condition;

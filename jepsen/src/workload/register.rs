@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use quorate_client::{ClientError, Condition, Page};
@@ -66,7 +66,7 @@ impl KnownVersions {
     }
 
     /// The newest mostly, sometimes an older one.
-    fn choose(&self, rng: &mut impl Rng) -> Option<(u64, u64)> {
+    fn choose(&self, rng: &mut impl RngExt) -> Option<(u64, u64)> {
         let seen = self.inner();
         let newest = seen.len().checked_sub(1)?;
         let place = if rng.random_bool(0.8) {

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use quorate_client::Condition;

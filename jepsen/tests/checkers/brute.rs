@@ -5,7 +5,7 @@ use jepsen::checker::linear::{self, MET};
 use jepsen::history::{Call, History, Op, OpKind, calls};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::script::{end, renumbered};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jepsen::history::{History, Op, OpKind, Process};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::script::{end, renumbered};

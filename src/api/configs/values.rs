@@ -43,6 +43,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 ///
 /// # Errors
 /// The request, when it is another call.
+#[expect(
+    clippy::result_large_err,
+    reason = "boxing the request would allocate for every other call"
+)]
 pub(crate) async fn at_once(app: &App, request: Request) -> Result<Response, Request> {
     let path = request.uri().path();
     let is_ours = path

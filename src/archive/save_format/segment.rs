@@ -83,9 +83,9 @@ impl Header {
 
     /// The segment's bytes, with gaps for its blocks.
     pub fn template(&self) -> io::Result<Template> {
-        let mut header = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let mut header = postcard::to_vec(self).map_err(io::Error::other)?;
         if !self.details.is_empty() {
-            header = postcard::to_extend(&self.details, header).map_err(io::Error::other)?;
+            postcard::to_extend(&self.details, &mut header).map_err(io::Error::other)?;
         }
         let mut template = Template::default();
         template.push(&(header.len() as u32).to_le_bytes());

@@ -292,7 +292,7 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
         AgentCommand::Pause(changes) => changes.make(context, AgentAction::Pause, "paused", None).await,
         AgentCommand::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed", None).await,
         AgentCommand::Rm { changes, sure } => {
-            let sure = Some(sure).filter(|_| !changes.how.dry_run);
+            let sure = (!changes.how.dry_run).then_some(sure);
             changes
                 .make(context, AgentAction::Delete, "stopped and removed", sure)
                 .await

@@ -117,7 +117,7 @@ impl<C: RaftTypeConfig> LogStore<C> {
         disk.sync()?;
         if loaded.fresh {
             // Twice, so that no slot is left which says that nothing was ever acknowledged.
-            let mark = postcard::to_stdvec(&loaded.written).map_err(io::Error::other)?;
+            let mark = postcard::to_vec(&loaded.written).map_err(io::Error::other)?;
             disk.write_mark(&mark)?;
             disk.write_mark(&mark)?;
         }

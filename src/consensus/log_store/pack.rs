@@ -27,7 +27,7 @@ impl Encoded {
     pub fn of<E: Serialize>(entries: &[E]) -> io::Result<Self> {
         let mut encoded = Self::default();
         for entry in entries {
-            row::push_entry(&mut encoded.payload, entry).map_err(io::Error::other)?;
+            row::push_entry(&mut encoded.payload, entry)?;
             encoded.ends.push(encoded.payload.len());
         }
         Ok(encoded)

@@ -22,6 +22,7 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::io;
 use std::ops::Range;
 
 /// Most entries in a row.
@@ -166,13 +167,12 @@ pub(super) fn decode_row<'a>(key: &[u8], row: &'a [u8]) -> Result<(Head, &'a [u8
 }
 
 /// Appends one entry to a payload.
-pub(super) fn push_entry<E: Serialize>(payload: &mut Vec<u8>, entry: &E) -> Result<(), postcard::Error> {
+pub(super) fn push_entry<E: Serialize>(payload: &mut Vec<u8>, entry: &E) -> io::Result<()> {
     let start = payload.len();
     payload.extend_from_slice(&[0; LENGTH]);
-    postcard::to_io(entry, &mut *payload)?;
+    postcard::to_extend(entry, payload).map_err(io::Error::other)?;
     // An entry of 4 GiB cannot have come through a request; refuse it rather than cut its length.
-    let length =
-        u32::try_from(payload.len() - start - LENGTH).map_err(|_| postcard::Error::SerializeBufferFull)?;
+    let length = u32::try_from(payload.len() - start - LENGTH).map_err(io::Error::other)?;
     payload[start..start + LENGTH].copy_from_slice(&length.to_le_bytes());
     Ok(())
 }
@@ -206,10 +206,10 @@ pub(super) fn decode_entry<E: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Res
 }
 
 /// Builds a value row.
-pub(super) fn encode_value<V: Serialize>(key: &[u8], value: &V) -> Result<Vec<u8>, postcard::Error> {
+pub(super) fn encode_value<V: Serialize>(key: &[u8], value: &V) -> io::Result<Vec<u8>> {
     let mut row = vec![0; VALUE_HEAD];
     row[0] = FORMAT;
-    postcard::to_io(value, &mut row)?;
+    postcard::to_extend(value, &mut row).map_err(io::Error::other)?;
     let crc = checksum(key, &row[VALUE_HEAD..]);
     row[1..VALUE_HEAD].copy_from_slice(&crc.to_le_bytes());
     Ok(row)

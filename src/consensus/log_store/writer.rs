@@ -380,7 +380,7 @@ impl<C: RaftTypeConfig> Writer<C> {
     pub(super) fn mark(&mut self) -> io::Result<()> {
         if self.marked != self.durable {
             self.disk
-                .write_mark(&postcard::to_stdvec(&self.durable).map_err(io::Error::other)?)?;
+                .write_mark(&postcard::to_vec(&self.durable).map_err(io::Error::other)?)?;
             self.marked.clone_from(&self.durable);
         }
         Ok(())
@@ -392,7 +392,7 @@ impl<C: RaftTypeConfig> Writer<C> {
     }
 
     pub(super) fn put_value<V: Serialize>(&mut self, key: &[u8], value: &V) -> io::Result<()> {
-        let bytes = row::encode_value(key, value).map_err(io::Error::other)?;
+        let bytes = row::encode_value(key, value)?;
         self.disk.put(key, &bytes)
     }
 

@@ -103,7 +103,7 @@ pub enum ResponseFrame {
 /// # Errors
 /// When it has none.
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
-    postcard::to_stdvec(value)
+    postcard::to_vec(value)
         .map(Bytes::from)
         .map_err(|error| error.to_string())
 }

@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn frames_keep_the_released_format() {
         assert_eq!(
-            postcard::to_stdvec(&VoteFrame::from(transfer())).unwrap(),
+            postcard::to_vec(&VoteFrame::from(transfer())).unwrap(),
             [5, 1, 2, 0, 0, 1]
         );
         let higher = HeartbeatResponse::HigherVote(Vote::new(5, 2));
         let responses = (HeartbeatResponse::Success, HeartbeatResponse::Conflict, higher);
-        assert_eq!(postcard::to_stdvec(&responses).unwrap(), [0, 2, 3, 5, 1, 2, 0]);
+        assert_eq!(postcard::to_vec(&responses).unwrap(), [0, 2, 3, 5, 1, 2, 0]);
     }
 
     #[test]

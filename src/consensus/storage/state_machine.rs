@@ -66,7 +66,7 @@ impl SnapshotFiles {
     /// Writes a snapshot of a state, and keeps it.
     pub(crate) async fn write(&self, meta: &SnapshotMeta, state: State) -> io::Result<SnapshotFile> {
         let snapshots = self.snapshots.clone();
-        let head = postcard::to_stdvec(meta).map_err(io::Error::other)?;
+        let head = postcard::to_vec(meta).map_err(io::Error::other)?;
         let write = move || snapshots.write(state.revision(), &head, |out| state.write_to(out));
         self.keep(blocking(write).await?.map_err(io::Error::other)?).await
     }

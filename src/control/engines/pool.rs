@@ -259,7 +259,7 @@ impl PoolProgress {
                 (true, Some(record)) => {
                     steps.extend((is_empty || !is_retired(record)).then(|| retire(false, "")))
                 }
-                (true, None) => job = Some(Job::Remove(number)).filter(|_| !is_away(state, member.engine)),
+                (true, None) => job = (!is_away(state, member.engine)).then_some(Job::Remove(number)),
                 (false, _) if revival.is_some() => {
                     job = (revival == Some(Revival::Start)).then_some(Job::Restart(number))
                 }

@@ -254,7 +254,7 @@ impl Meter {
 
     fn count(&self, bytes: usize) -> io::Result<()> {
         let less = |left: u64| left.checked_sub(bytes as u64);
-        match self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+        match self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, less) {
             Ok(_) => Ok(()),
             Err(_) => Err(io::Error::other(ResponseTooLarge::Bytes(self.full))),
         }

@@ -353,7 +353,7 @@ async fn nobody_may_send_much_that_is_not_wanted_yet() {
         match http2.whole().await {
             (Http2::PING, ..) => break,
             (Http2::SETTINGS, _, settings) => {
-                let mut settings = settings.chunks_exact(6).map(|one| one.split_at(2));
+                let mut settings = settings.as_chunks::<6>().0.iter().map(|one| one.split_at(2));
                 let found = settings.find(|(key, _)| number(key) == u32::from(INITIAL_WINDOW_SIZE));
                 of_one = found.map_or(of_one, |(_, value)| number(value));
             }

@@ -44,7 +44,7 @@ impl Settings {
 
     /// Covers the settings with which an admin may have fixed a failure.
     fn checksum(&self) -> u32 {
-        crc32fast::hash(&postcard::to_stdvec(&(&self.acme, &self.http_listen)).unwrap_or_default())
+        crc32fast::hash(&postcard::to_vec(&(&self.acme, &self.http_listen)).unwrap_or_default())
     }
 
     fn is_paused(&self, failure: &OrderFailure, now: Timestamp) -> bool {

@@ -9,7 +9,6 @@ use redis::{
 };
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, ServerName, pem::PemObject as _},
 };
 use tokio::{
@@ -157,7 +156,7 @@ fn tls(ca_file: Option<&PathBuf>) -> Result<TlsConnector, SettingsError> {
             roots.add_parsable_certificates(crate::root_certificates::load());
         }
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(quorate_runtime::crypto::provider()))
         .with_safe_default_protocol_versions()
         .map_err(SettingsError::Tls)?;
     let config = config.with_root_certificates(roots).with_no_client_auth();

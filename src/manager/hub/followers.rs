@@ -170,7 +170,7 @@ impl Hub {
         // A delivery after a move costs no attempt, but its output also starts again.
         let ((request, attempt), who) = held.await?;
         if matches!(request.sender, Sender::Webhook(_)) {
-            let payload = postcard::to_stdvec(&PartialOutput { attempt, ..output });
+            let payload = postcard::to_vec(&PartialOutput { attempt, ..output });
             let payload = payload.map_err(|error| HubErrorKind::Invalid.because(error.to_string()))?;
             let post = OutgoingMessage::new(request.post.id.clone(), Address::Reply(request.number), payload);
             let message = Message::new(request.number, (who.sender, who.from), request.at, post);

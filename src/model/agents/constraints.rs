@@ -128,8 +128,8 @@ mod tests {
         let json = serde_json::to_string(&constraints).unwrap();
         assert_eq!(json, serde_json::to_string(text).unwrap());
         assert_eq!(serde_json::from_str::<Constraints>(&json).unwrap(), constraints);
-        let bytes = postcard::to_stdvec(&constraints).unwrap();
-        assert_eq!(bytes, postcard::to_stdvec(text).unwrap());
+        let bytes = postcard::to_vec(&constraints).unwrap();
+        assert_eq!(bytes, postcard::to_vec(text).unwrap());
         assert_eq!(postcard::from_bytes::<Constraints>(&bytes).unwrap(), constraints);
         assert!(Constraints::default() < constraints && Constraints::default().is_empty());
         assert_eq!(" ".parse::<Constraints>().unwrap(), Constraints::default());

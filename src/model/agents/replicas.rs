@@ -119,8 +119,8 @@ mod tests {
             assert!(replicas.iter().eq(&list) && replicas.len() == list.len());
             let found = (0..1_100).filter_map(|ordinal| Some((ordinal, replicas.get(ordinal)?.epoch)));
             assert!(found.eq((1..).zip(1..=count)));
-            let bytes = postcard::to_stdvec(&replicas).unwrap();
-            assert_eq!(bytes, postcard::to_stdvec(&list).unwrap());
+            let bytes = postcard::to_vec(&replicas).unwrap();
+            assert_eq!(bytes, postcard::to_vec(&list).unwrap());
             assert_eq!(postcard::from_bytes::<Replicas>(&bytes).unwrap(), replicas);
         }
     }

@@ -203,7 +203,7 @@ mod tests {
     fn an_omitted_keep_is_not_sent_and_zero_is_rejected() {
         let omitted = spec(&json!({"directory": true}));
         assert_eq!(json!(omitted)["checkpoint"].get("keep"), None);
-        let bytes = postcard::to_stdvec(&omitted).unwrap();
+        let bytes = postcard::to_vec(&omitted).unwrap();
         assert_eq!(postcard::from_bytes::<AgentSpec>(&bytes).unwrap(), omitted);
         assert!(serde_json::from_value::<CheckpointPolicy>(json!({"keep": 0})).is_err());
     }

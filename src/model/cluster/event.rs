@@ -339,7 +339,7 @@ mod tests {
             assert_eq!(id.to_string().parse(), Ok(id));
             let json = serde_json::to_string(&id).unwrap();
             assert_eq!(serde_json::from_str::<EventId>(&json).unwrap(), id);
-            let bytes = postcard::to_stdvec(&id).unwrap();
+            let bytes = postcard::to_vec(&id).unwrap();
             assert_eq!(postcard::from_bytes::<EventId>(&bytes).unwrap(), id);
         }
         for bad in [

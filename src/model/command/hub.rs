@@ -107,7 +107,7 @@ impl HubOp {
         match self {
             Self::Send { posts, .. } => posts.iter().map(OutgoingMessage::bytes).sum(),
             // What has no form can't be proposed either.
-            other => postcard::experimental::serialized_size(other).unwrap_or(usize::MAX / 2),
+            other => postcard::serialized_size(other).unwrap_or(usize::MAX / 2),
         }
     }
 }

@@ -63,7 +63,7 @@ impl Proposal {
     /// How many bytes it takes in the log and between managers. Admission and batches go by it.
     pub fn bytes(&self) -> usize {
         // What has no form can't be proposed either.
-        postcard::experimental::serialized_size(self).unwrap_or(usize::MAX)
+        postcard::serialized_size(self).unwrap_or(usize::MAX)
     }
 }
 
@@ -139,7 +139,7 @@ impl Command {
     /// How many bytes it takes in the log, without those that every proposal has.
     pub fn bytes(&self) -> usize {
         // What has no form can't be proposed either.
-        postcard::experimental::serialized_size(self).unwrap_or(usize::MAX)
+        postcard::serialized_size(self).unwrap_or(usize::MAX)
     }
 
     /// Whether it adds what somebody outside wants to be kept. Where there is no room it is refused; all else goes on.

@@ -369,7 +369,7 @@ mod tests {
             "set_aside",
         ];
         assert_eq!(cut, all);
-        let size = postcard::to_stdvec(&kept).unwrap().len();
+        let size = postcard::to_vec(&kept).unwrap().len();
         assert!(size < 20_000, "{size} bytes are kept");
         let text = serde_json::to_string(&kept).unwrap();
         assert!(

@@ -40,11 +40,11 @@ pub fn stays<T: Serialize + DeserializeOwned + Debug>(
 ) {
     let new = values
         .into_iter()
-        .map(|(name, value)| (name.to_owned(), postcard::to_stdvec(&value).unwrap()));
+        .map(|(name, value)| (name.to_owned(), postcard::to_vec(&value).unwrap()));
     let new: BTreeMap<_, _> = new.collect();
     for (name, bytes) in golden(file, new.clone()) {
         let read: T = postcard::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let again = postcard::to_stdvec(&read).unwrap();
+        let again = postcard::to_vec(&read).unwrap();
         assert_eq!(HEXLOWER.encode(&again), HEXLOWER.encode(&bytes), "{name}");
         assert_eq!(new.get(&name), Some(&bytes), "{name}: {read:?}");
     }

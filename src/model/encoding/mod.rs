@@ -6,3 +6,11 @@ pub mod golden;
 pub mod named;
 pub(super) mod schema;
 pub mod unknown;
+
+use std::convert::Infallible;
+
+/// Why a value has no postcard form.
+pub type EncodeError = postcard::SerializerError<Infallible, Infallible>;
+
+/// Why bytes are not the postcard form of a value.
+pub type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>;

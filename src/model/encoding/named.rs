@@ -33,9 +33,12 @@ pub enum NamedError {
     /// Only structs have named fields.
     #[error("only a struct can be encoded with named fields")]
     Shape,
-    /// A value has no postcard form, or bytes are none.
-    #[error("cannot encode or decode a field's value")]
-    Value(#[from] postcard::Error),
+    /// A value has no postcard form.
+    #[error("cannot encode a field's value")]
+    Encode(#[from] super::EncodeError),
+    /// A field's bytes are not those of its type.
+    #[error("cannot decode a field's value")]
+    Decode(#[from] super::DecodeError),
     /// The bytes end inside a field.
     #[error("a field is truncated")]
     Cut,
@@ -106,8 +109,7 @@ impl Writer {
         // Nearly all values are shorter than 128 bytes: room for a length of one byte.
         let at = self.out.len();
         self.out.push(0);
-        let out = std::mem::take(&mut self.out);
-        self.out = postcard::to_extend(value, out)?;
+        postcard::to_extend(value, &mut self.out)?;
         let written = self.out.len() - at - 1;
         if &self.out[at + 1..] == EMPTY && self.omit.find(name.as_bytes()).is_some() {
             self.out.truncate(start);

@@ -43,7 +43,7 @@ fn one() -> u32 {
 named!(Next, omit & ["args", "priority"]);
 
 fn read_as<T: DeserializeOwned>(value: &impl Serialize) -> T {
-    let bytes = postcard::to_stdvec(&(value, 7_u8)).unwrap();
+    let bytes = postcard::to_vec(&(value, 7_u8)).unwrap();
     let (read, end): (T, u8) = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(end, 7);
     read
@@ -51,7 +51,7 @@ fn read_as<T: DeserializeOwned>(value: &impl Serialize) -> T {
 
 fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     assert_eq!(&read_as::<T>(value), value);
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     for length in 0..bytes.len() {
         assert!(postcard::from_bytes::<T>(&bytes[..length]).is_err(), "{value:?}");
     }
@@ -79,7 +79,7 @@ fn what_is_empty_or_long_or_not_the_default_comes_back() {
     // A name, a value; what may be left out is.
     let expected = b"\x10\x04name\x01\x00\x05grace\x01\x00";
     let expected = [&[expected.len() as u8 - 1], &expected[1..]].concat();
-    assert_eq!(postcard::to_stdvec(&empty).unwrap(), expected);
+    assert_eq!(postcard::to_vec(&empty).unwrap(), expected);
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn a_newer_version_gives_what_is_missing_its_default() {
     assert_eq!((new.name, new.args, new.grace), (old.name, old.args, 3));
     assert_eq!((new.priority, new.replicas), (None, 1));
     let error = postcard::from_bytes::<Now>(&[0]).unwrap_err();
-    assert_eq!(
+    std::assert_matches!(
         error,
-        postcard::Error::SerdeDeCustom,
+        crate::DecodeError::Custom(_),
         "a field without a default is needed"
     );
 }

@@ -77,6 +77,6 @@ fn a_spec_keeps_its_id_and_its_encoding() {
         "mounts": [{"kind": "volume", "source": "data", "target": "/data"}],
     }));
     assert_eq!(spec.service_id().unwrap(), "web:8b157fe2938f8edd");
-    let bytes = postcard::to_stdvec(&spec).unwrap();
+    let bytes = postcard::to_vec(&spec).unwrap();
     assert_eq!(postcard::from_bytes::<AgentSpec>(&bytes).unwrap(), spec);
 }

@@ -105,7 +105,7 @@ mod tests {
             assert_eq!(id.to_string().len(), 15);
             let json = serde_json::to_string(&id).unwrap();
             assert_eq!(serde_json::from_str::<AgentId>(&json).unwrap(), id);
-            let bytes = postcard::to_stdvec(&id).unwrap();
+            let bytes = postcard::to_vec(&id).unwrap();
             assert_eq!(postcard::from_bytes::<AgentId>(&bytes).unwrap(), id);
         }
     }

@@ -117,7 +117,7 @@ fn of_too_many_labels_ours_are_kept_and_the_others_are_counted() {
 fn labels_are_a_map_in_data() {
     let web = labels(&[("tier", "web")]);
     for labels in [web, Labels::default()] {
-        let bytes = postcard::to_stdvec(&labels).unwrap();
+        let bytes = postcard::to_vec(&labels).unwrap();
         let map: BTreeMap<String, String> = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(Labels::new(map).unwrap(), labels);
     }

@@ -30,13 +30,13 @@ fn report(state: AgentState, reason: &str, details: StatusDetails) -> PlacementR
 fn old_bytes(variant: u8, reason: &str) -> Vec<u8> {
     let known = report(Running, reason, StatusDetails::default());
     let head = (known.placement, known.replica, known.epoch, known.generation);
-    postcard::to_stdvec(&(head, variant, reason, known.restarts, known.number)).unwrap()
+    postcard::to_vec(&(head, variant, reason, known.restarts, known.number)).unwrap()
 }
 
 fn decode_old(variant: u8, reason: &str) -> StatusDetails {
     let bytes = old_bytes(variant, reason);
     let read: PlacementReport = postcard::from_bytes(&bytes).unwrap();
-    assert_eq!(postcard::to_stdvec(&read).unwrap(), bytes, "{reason}");
+    assert_eq!(postcard::to_vec(&read).unwrap(), bytes, "{reason}");
     read.details
 }
 
@@ -145,7 +145,7 @@ proptest! {
     #[test]
     fn fields_survive_encoding_whatever_the_reason_says(reason in wording(), (state, details) in status()) {
         let sent = report(state, &reason, details);
-        let received: PlacementReport = postcard::from_bytes(&postcard::to_stdvec(&sent).unwrap()).unwrap();
+        let received: PlacementReport = postcard::from_bytes(&postcard::to_vec(&sent).unwrap()).unwrap();
         prop_assert_eq!(received, sent);
     }
 

@@ -117,7 +117,7 @@ impl Identity {
             .not_after
             .checked_sub(RUNNER_LIFETIME)
             .unwrap_or(identity.not_after);
-        let share = rand::Rng::random_range(&mut rand::rng(), RENEW);
+        let share = rand::RngExt::random_range(&mut rand::rng(), RENEW);
         Ok(Self {
             container: kept.container,
             trust: Trust::from_pem(&kept.ca)?,

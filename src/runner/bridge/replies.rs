@@ -86,7 +86,7 @@ pub(super) async fn respond(
         async |messages| {
             let mut messages = messages?;
             let message = messages.next().await?;
-            let rest = Some(messages).filter(|_| !is_response(&message));
+            let rest = (!is_response(&message)).then_some(messages);
             Some((message, rest))
         },
     ));

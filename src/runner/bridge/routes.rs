@@ -75,7 +75,7 @@ impl Routes {
         self.backlog
             .drain(..)
             .for_each(|message| drop(client.try_send(message)));
-        self.listener = Some(client).filter(|_| !self.is_closed);
+        self.listener = (!self.is_closed).then_some(client);
         messages
     }
 

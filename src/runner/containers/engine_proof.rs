@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rand::{TryRngCore as _, rngs::OsRng};
+use rand::{TryRng as _, rngs::SysRng};
 
 use crate::{
     model::{error_chain, session::EngineProof},
@@ -15,7 +15,7 @@ const WITHOUT: &str = "cannot prove to the managers which container this runner 
 /// not where it is.
 pub(crate) fn leave(dir: &Path) -> Option<EngineProof> {
     let mut nonce = [0; 32];
-    if OsRng.try_fill_bytes(&mut nonce).is_err() {
+    if SysRng.try_fill_bytes(&mut nonce).is_err() {
         tracing::warn!("the system's random number generator failed: {WITHOUT}");
         return None;
     }

@@ -17,7 +17,6 @@ use reqwest::{
 };
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject},
 };
 use tokio::time::sleep;
@@ -284,7 +283,7 @@ async fn body_of(mut response: Response) -> Vec<u8> {
 
 /// Blocks while it reads the system's certificates.
 fn client(collector: &Collector) -> Result<Client, Failure> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let tls = ClientConfig::builder_with_provider(Arc::new(crate::crypto::provider()))
         .with_safe_default_protocol_versions()
         .map_err(failure)?
         .with_root_certificates(roots(collector)?)
@@ -293,7 +292,7 @@ fn client(collector: &Collector) -> Result<Client, Failure> {
     Client::builder()
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .default_headers(headers.ok_or_else(|| "`telemetry.headers` has an invalid header".to_owned())?)
-        .use_preconfigured_tls(tls)
+        .tls_backend_preconfigured(tls)
         .no_proxy()
         .dns_resolver(Arc::new(dns::Resolver))
         // A redirect could take the secret headers to another host.

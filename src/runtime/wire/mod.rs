@@ -24,6 +24,8 @@ pub mod streams;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
+
 use bytes::{BufMut, BytesMut};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
@@ -48,13 +50,13 @@ pub enum WireError {
     TooLarge { size: usize, limit: usize },
     /// The bytes of a frame are not the value that was expected.
     #[error("cannot decode a frame")]
-    Garbage(#[source] postcard::Error),
+    Garbage(#[source] crate::model::DecodeError),
     /// A value decoded, and bytes of its frame were left over.
     #[error("a frame has {0} trailing bytes")]
     Trailing(usize),
     /// A value has no postcard form. Nothing was sent.
     #[error("cannot serialize an outgoing network message; nothing was sent")]
-    Encode(#[source] postcard::Error),
+    Encode(#[source] crate::model::EncodeError),
     /// The stream failed, or ended inside a frame (`UnexpectedEof`).
     #[error("the stream failed while sending or receiving a network message")]
     Io(#[source] std::io::Error),
@@ -185,20 +187,22 @@ struct Append<'a>(&'a mut BytesMut);
 
 impl Flavor for Append<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), Infallible> {
         self.0.extend_from_slice(data);
         Ok(())
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, data: u8) -> Result<(), Infallible> {
         self.0.put_u8(data);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

@@ -140,7 +140,6 @@ mod tests {
 
     use rustls::{
         ClientConfig, RootCertStore, ServerConfig,
-        crypto::ring,
         server::{ClientHello, ResolvesServerCert},
         sign::CertifiedKey,
     };
@@ -165,7 +164,10 @@ mod tests {
     /// Heartbeats stood in one line with the handshakes of thousands.
     #[tokio::test]
     async fn nothing_else_waits_behind_handshakes() {
-        let (provider, asked) = (Arc::new(ring::default_provider()), Arc::new(Nobody::default()));
+        let (provider, asked) = (
+            Arc::new(quorate_runtime::crypto::provider()),
+            Arc::new(Nobody::default()),
+        );
         let client = ClientConfig::builder_with_provider(provider.clone());
         let client = client.with_safe_default_protocol_versions().unwrap();
         let client = client.with_root_certificates(RootCertStore::empty());

@@ -1,6 +1,6 @@
 //! The runner's side of a talk.
 
-use rand::{TryRngCore, rngs::OsRng};
+use rand::{TryRng, rngs::SysRng};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
@@ -39,7 +39,7 @@ pub struct Invitation {
 /// Fresh randomness of the system.
 pub(super) fn nonce() -> Result<Nonce, ProbeError> {
     let mut nonce = [0; 32];
-    OsRng.try_fill_bytes(&mut nonce).map_err(|_| {
+    SysRng.try_fill_bytes(&mut nonce).map_err(|_| {
         ProbeError::Io(std::io::Error::other(
             "the system's random number generator failed",
         ))

@@ -1,7 +1,7 @@
 //! The proofs: HMAC-SHA-256 under a key made of the join token's hash, over all that was said and the
 //! connection it was said over.
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 use super::message::Nonce;

@@ -125,7 +125,7 @@ fn a_ca_reads_back_and_must_match_its_key() {
     let leaf = again.issue_manager(1, &[]).unwrap();
     let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
         ca.trust().roots(),
-        Arc::new(rustls::crypto::ring::default_provider()),
+        Arc::new(quorate_runtime::crypto::provider()),
     );
     let chain = leaf.chain();
     let now = rustls::pki_types::UnixTime::now();

@@ -8,7 +8,6 @@ use std::{path::Path, sync::Arc};
 use rustls::{
     ClientConfig, RootCertStore,
     client::Resumption,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     version::{TLS12, TLS13},
 };
@@ -61,7 +60,7 @@ pub fn engine_client(dir: &Path) -> Result<Arc<ClientConfig>, EngineKeysError> {
             key.display()
         ))
     };
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(Arc::new(quorate_runtime::crypto::provider()))
         .with_protocol_versions(&[&TLS13, &TLS12])
         .map_err(unfit)?
         .with_root_certificates(roots)

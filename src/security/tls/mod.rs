@@ -16,7 +16,7 @@ use std::{io, sync::Arc};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
@@ -241,7 +241,7 @@ pub fn shown_ca(connection: &CommonState) -> Result<Trust, SecurityError> {
 }
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(quorate_runtime::crypto::provider())
 }
 
 /// Verifies a server whose CA certificate is not available locally. TLS still proves that the server has its certificate's key.

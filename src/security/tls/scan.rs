@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::client::Resumption;
-use rustls::crypto::ring;
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, CommonState, ConnectionCommon, ServerConfig};
@@ -54,7 +53,7 @@ pub fn probe_key(dir: &Path) -> Result<Leaf, SecurityError> {
 /// # Errors
 /// `Tls` when the leaf is not usable.
 pub fn probe_server(leaf: &Leaf) -> Result<Arc<ServerConfig>, SecurityError> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(quorate_runtime::crypto::provider()))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
         .with_single_cert(leaf.chain(), leaf.key())?;
@@ -69,7 +68,7 @@ pub fn probe_server(leaf: &Leaf) -> Result<Arc<ServerConfig>, SecurityError> {
 /// # Errors
 /// `Tls`.
 pub fn probe_client() -> Result<Arc<ClientConfig>, SecurityError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(quorate_runtime::crypto::provider());
     let verifier = UnknownCaVerifier {
         takes: Takes::Anybodys,
         provider: Arc::clone(&provider),

@@ -117,7 +117,7 @@ fn the_commands_survive_their_encoding() {
         step(PoolStep::Blocked("why".into())),
         volumes,
     ] {
-        let bytes = postcard::to_stdvec(&command).unwrap();
+        let bytes = postcard::to_vec(&command).unwrap();
         assert_eq!(postcard::from_bytes::<Command>(&bytes).unwrap(), command);
     }
 }

@@ -163,7 +163,7 @@ fn move_project(bench: &mut StateFixture, engine: Option<&str>) -> Result {
     let (project, engine) = ("shop".parse().unwrap(), engine.map(|name| name.parse().unwrap()));
     let command = Command::Pool(PoolCommand::MoveProject { project, engine });
     assert_eq!(
-        postcard::from_bytes::<Command>(&postcard::to_stdvec(&command).unwrap()).unwrap(),
+        postcard::from_bytes::<Command>(&postcard::to_vec(&command).unwrap()).unwrap(),
         command
     );
     bench.apply(command)

@@ -17,7 +17,7 @@
 use std::io::{self, Read, Write};
 
 use imbl::OrdMap;
-use postcard::de_flavors::Slice;
+use postcard::{SerializerError, de_flavors::Slice, ser_flavors::Flavor};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::table;
@@ -41,7 +41,7 @@ pub enum SnapshotError {
         section: String,
         /// Why.
         #[source]
-        source: postcard::Error,
+        source: quorate_model::DecodeError,
     },
     /// It stands there twice, or is missing.
     #[error("snapshot section `{0}` is duplicated or missing")]
@@ -95,8 +95,10 @@ impl<'a> Writer<'a> {
         section.put(name.as_bytes())?;
         section.put(&version.to_le_bytes())?;
         section.put(&[u8::from(needed)])?;
-        postcard::to_io(rows, &mut section).map_err(io::Error::other)?;
-        section.end()
+        postcard::serialize_with_flavor(rows, section).map_err(|error| match error {
+            SerializerError::PushError(error) | SerializerError::FinalizeError(error) => error,
+            other => io::Error::other(other),
+        })
     }
 
     /// After the last section.
@@ -138,18 +140,29 @@ impl Blocks<'_> {
     }
 }
 
-impl Write for Blocks<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.block.len() == BLOCK {
-            self.put_block()?;
-        }
-        let taken = bytes.len().min(BLOCK - self.block.len());
-        self.block.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
+impl Flavor for Blocks<'_> {
+    type Output = ();
+    type PushError = io::Error;
+    type FinalizeError = io::Error;
+
+    fn try_push(&mut self, byte: u8) -> io::Result<()> {
+        self.try_extend(&[byte])
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    fn try_extend(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            if self.block.len() == BLOCK {
+                self.put_block()?;
+            }
+            let (taken, rest) = bytes.split_at(bytes.len().min(BLOCK - self.block.len()));
+            self.block.extend_from_slice(taken);
+            bytes = rest;
+        }
         Ok(())
+    }
+
+    fn finalize(self) -> io::Result<()> {
+        self.end()
     }
 }
 
@@ -277,7 +290,9 @@ impl Section {
     fn whole<T>(
         &self,
         newest: u16,
-        read: impl for<'de> FnOnce(&mut postcard::Deserializer<'de, Slice<'de>>) -> postcard::Result<T>,
+        read: impl for<'de> FnOnce(
+            &mut postcard::Deserializer<'de, Slice<'de>>,
+        ) -> Result<T, quorate_model::DecodeError>,
     ) -> Result<T, SnapshotError> {
         if self.version > newest {
             return Err(SnapshotError::Newer(self.name.clone()));
@@ -290,7 +305,7 @@ impl Section {
         let value = read(&mut rows).map_err(undecodable)?;
         match rows.finalize().map_err(undecodable)? {
             [] => Ok(value),
-            _ => Err(undecodable(postcard::Error::DeserializeBadEncoding)),
+            _ => Err(undecodable(quorate_model::DecodeError::TrailingBytes)),
         }
     }
 }

@@ -203,8 +203,7 @@ impl Caller {
         };
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca).flatten());
-        let config =
-            rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let config = rustls::ClientConfig::builder_with_provider(quorate_runtime::crypto::provider().into());
         let mut config = config
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -13,7 +13,6 @@ use std::{
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
@@ -235,7 +234,7 @@ impl Papers {
         roots
             .add(CertificateDer::from_pem_slice(self.ca_pem.as_bytes()).unwrap())
             .unwrap();
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(quorate_runtime::crypto::provider());
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
         let (certificate, key) = self.signed(&["127.0.0.1"]);
         let config = ServerConfig::builder_with_provider(provider)

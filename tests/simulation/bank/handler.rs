@@ -15,7 +15,7 @@ use quorate_model::{
         TimerStart,
     },
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::{Account, Bank, Transfer, call, propose};

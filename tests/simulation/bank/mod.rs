@@ -22,7 +22,7 @@ use quorate_model::{
     },
 };
 use quorate_state::State;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use crate::{messages::require, oracle::Verdict, world::Shared};

@@ -9,7 +9,7 @@ use quorate_model::{
     hub::{HubCaller, OutgoingMessage},
 };
 use quorate_state::State;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::{fs, time::Instant};
 
 use anyhow::{Result, ensure};
-use rand::{Rng, distr::Alphanumeric};
+use rand::{RngExt, distr::Alphanumeric};
 
 use super::{
     Figure, reference,

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use quorate_client::Page;
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::stage::{AGENT, PATIENCE, Stage};
 use crate::hub::until_within;

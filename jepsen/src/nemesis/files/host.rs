@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use futures::future::{join_all, try_join_all};
 use quorate_model::AgentState;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -124,7 +124,7 @@ pub(super) async fn black_out(ctx: &NemesisContext) -> Result<Effect> {
 /// The agent can get its files only from what the managers had synced. Half of their other writes survive, with torn pages.
 pub(super) async fn cut_all_power(ctx: &NemesisContext, agent: &str) -> Result<Effect> {
     let (managers, hosts) = (ctx.running().await?, &ctx.cluster.runners);
-    let (own, seed): (_, u64) = (host_of(ctx, agent).await, ctx.chance(Rng::random));
+    let (own, seed): (_, u64) = (host_of(ctx, agent).await, ctx.chance(RngExt::random));
     let (cuts, dropped) = tokio::try_join!(
         try_join_all(managers.iter().map(|node| node.cut_power(0, 0.5, seed))),
         try_join_all(hosts.iter().map(|host| host.cut_power())),

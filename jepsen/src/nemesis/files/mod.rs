@@ -11,7 +11,7 @@ use anyhow::Result;
 use async_trait::async_trait;
 use quorate_client::Page;
 use quorate_model::Timestamp;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use tokio::time::sleep;
 

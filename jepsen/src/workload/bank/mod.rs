@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_client::{Client, ClientError, Condition};
 use quorate_model::hub::{Address, NewMessage};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

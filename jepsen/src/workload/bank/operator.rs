@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_client::types::{MigrateRequest, ReplicaView};
 use quorate_client::{AgentAction, Client, ClientError, Condition, Page};
 use quorate_model::{AgentState, ContainerState, MigrationStep};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -10,7 +10,7 @@ use quorate_archive::{Kind, unpack};
 use quorate_client::types::MigrateRequest;
 use quorate_client::{AgentAction, ClientError, Condition, Page, UploadError};
 use quorate_model::{AgentState, error_chain};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, ensure};
 use quorate_client::types::MigrateRequest;
 use quorate_model::Timestamp;
-use rand::Rng;
+use rand::RngExt;
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 //! A message whose outcome is unknown may be accepted after a later one. So it is repeated with its id until it is accepted.
 
 use async_trait::async_trait;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use quorate_model::hub::Address;

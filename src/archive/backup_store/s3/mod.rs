@@ -195,7 +195,7 @@ impl Bucket {
         etags: &[String],
         expected: &Blob,
     ) -> Result<(), SaveError> {
-        let (url, body) = self.completion(&self.key(&upload.name), &upload.id, etags);
+        let (url, body) = self.completion(&self.key(&upload.name), &upload.id, etags)?;
         match self
             .http
             .text("complete the upload", Method::POST, url, body)
@@ -220,12 +220,14 @@ impl Bucket {
         Ok(())
     }
 
-    fn completion(&self, key: &str, id: &str, etags: &[String]) -> (Url, Bytes) {
+    fn completion(&self, key: &str, id: &str, etags: &[String]) -> Result<(Url, Bytes), S3Error> {
         let etags = etags.iter().map(String::as_str);
         let action = self
             .bucket
             .complete_multipart_upload(Some(&self.credentials), key, id, etags);
-        (action.sign(SIGNATURE_LIFETIME), action.body().into())
+        let url = action.sign(SIGNATURE_LIFETIME);
+        let body = action.body().map_err(|error| S3Error::Setup(error.to_string()))?;
+        Ok((url, body.into()))
     }
 
     /// Discards the parts of an upload. One that was completed or aborted before is left alone.

@@ -42,12 +42,10 @@ impl Signer {
         &self,
         recipients: Vec<MailboxId>,
         message: Message,
-    ) -> postcard::Result<(String, Bytes)> {
-        let id = hmac::sign(
-            &self.ids,
-            &postcard::to_stdvec(&(message.sender, &message.post.id))?,
-        );
-        let mut bytes = postcard::to_extend(&Envelope::First(recipients, message), vec![0; TAG_BYTES])?;
+    ) -> Result<(String, Bytes), crate::model::EncodeError> {
+        let id = hmac::sign(&self.ids, &postcard::to_vec(&(message.sender, &message.post.id))?);
+        let mut bytes = vec![0; TAG_BYTES];
+        postcard::to_extend(&Envelope::First(recipients, message), &mut bytes)?;
         let (tag, signed) = bytes.split_at_mut(TAG_BYTES);
         tag.copy_from_slice(hmac::sign(&self.envelopes, signed).as_ref());
         Ok((HEXLOWER.encode(&id.as_ref()[..16]), bytes.into()))
@@ -57,7 +55,11 @@ impl Signer {
     ///
     /// # Errors
     /// When it is signed and can't be read. A later version has written it, and it must not be passed over.
-    pub(super) fn open(&self, bytes: &[u8], mailbox: &MailboxId) -> postcard::Result<Option<Message>> {
+    pub(super) fn open(
+        &self,
+        bytes: &[u8],
+        mailbox: &MailboxId,
+    ) -> Result<Option<Message>, crate::model::DecodeError> {
         let parts = bytes.split_at_checked(TAG_BYTES);
         let Some((_, signed)) =
             parts.filter(|(tag, signed)| hmac::verify(&self.envelopes, signed, tag).is_ok())

@@ -135,13 +135,13 @@ mod tests {
     #[test]
     fn the_version_counts_where_the_rest_is_not_understood() {
         let later = Versions::only(900);
-        let frame = postcard::to_stdvec(&(2_u32, later, "more")).unwrap();
+        let frame = postcard::to_vec(&(2_u32, later, "more")).unwrap();
         let refusal = no_common_version(later, Mismatch::WeAreOlder);
         assert!(refusal.retry, "a runner goes on with its agents and tries again");
         assert_eq!(understood(&frame).unwrap(), Err(refusal));
-        let noise = postcard::to_stdvec(&(900_u32, later)).unwrap();
+        let noise = postcard::to_vec(&(900_u32, later)).unwrap();
         assert!(understood(&noise).is_err());
-        let ours = postcard::to_stdvec(&FromRunner::Goodbye).unwrap();
+        let ours = postcard::to_vec(&FromRunner::Goodbye).unwrap();
         assert_eq!(understood(&ours).unwrap(), Ok(FromRunner::Goodbye));
     }
 }

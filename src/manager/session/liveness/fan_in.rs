@@ -97,7 +97,7 @@ impl FanIn {
         }
         self.digests.increment(1);
         // One that can't be measured can't be sent either.
-        if let Ok(size) = postcard::experimental::serialized_size(&digest) {
+        if let Ok(size) = postcard::serialized_size(&digest) {
             self.digest_bytes.increment(size as u64);
         }
         self.peers.ask(leader, &digest, ANSWER).await

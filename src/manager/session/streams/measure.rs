@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split},
     time::{Instant, timeout},

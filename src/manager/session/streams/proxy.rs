@@ -238,7 +238,7 @@ fn placements(state: &State, agent: &Agent, ordinal: Option<u32>) -> Result<Vec<
         return Err(ProxyError::NotRunning(why));
     }
     Ok(running
-        .choose_multiple(&mut rand::rng(), TRIED)
+        .sample(&mut rand::rng(), TRIED)
         .map(|one| Arc::clone(one))
         .collect())
 }

@@ -173,6 +173,6 @@ mod tests {
         );
         // Every entry carries one.
         assert!(size_of::<Principal>() <= 64, "{}", size_of::<Principal>());
-        assert!(postcard::to_stdvec(&token).unwrap().len() <= 16);
+        assert!(postcard::to_vec(&token).unwrap().len() <= 16);
     }
 }

@@ -113,7 +113,7 @@ impl Commit {
         let payloads = self.send.iter().map(|post| post.payload.len());
         let in_blobs: usize = payloads.filter(|bytes| *bytes > MAX_INLINE_BYTES).sum();
         let messages: usize = self.send.iter().map(OutgoingMessage::bytes).sum();
-        let timers = postcard::experimental::serialized_size(&(&self.set_timers, &self.cancel_timers));
+        let timers = postcard::serialized_size(&(&self.set_timers, &self.cancel_timers));
         let logged = timers.map_or(usize::MAX, |timers| timers + messages - in_blobs);
         if logged <= MAX_LOGGED_BYTES && in_blobs <= MAX_PAYLOAD_BYTES {
             return Ok(());

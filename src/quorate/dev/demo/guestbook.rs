@@ -54,6 +54,7 @@ impl Visitor {
         let mut visitor = Self {
             http: http
                 .no_proxy()
+                .tls_certs_only([])
                 .timeout(CALL_TIMEOUT)
                 .build()
                 .map_err(io::Error::other)?,

@@ -85,7 +85,7 @@ impl Recent {
             };
         } else {
             activity.moved = Some(now);
-            activity.opened = Some(now).filter(|_| is_file && flags.contains(ReadFlags::MOVED_TO));
+            activity.opened = (is_file && flags.contains(ReadFlags::MOVED_TO)).then_some(now);
         }
     }
 

@@ -165,7 +165,7 @@ impl ImageDir {
     }
 
     pub(crate) fn write_all(all: &[Self], dir: &Path) -> io::Result<()> {
-        Dir::open(dir)?.write(LIST, &postcard::to_stdvec(all).map_err(io::Error::other)?)
+        Dir::open(dir)?.write(LIST, &postcard::to_vec(all).map_err(io::Error::other)?)
     }
 
     /// Fails if the program has replaced a directory above this one with a link.

@@ -235,7 +235,7 @@ impl Index {
             if !rest.is_empty() {
                 index.origins = postcard::from_bytes(rest)?;
             }
-            postcard::Result::Ok(index)
+            Ok::<_, crate::model::DecodeError>(index)
         };
         decode()
             .ok()
@@ -246,7 +246,7 @@ impl Index {
     pub(crate) fn write(&self, files: &Dir) -> io::Result<()> {
         files.write(
             FILE,
-            &postcard::to_stdvec(&(self, &self.origins)).map_err(io::Error::other)?,
+            &postcard::to_vec(&(self, &self.origins)).map_err(io::Error::other)?,
         )
     }
 

@@ -63,7 +63,7 @@ fn a_restore_downloads_only_the_blocks_that_its_directory_lacks() {
         fs::write(replica.path("old"), "old").unwrap();
         replica.save();
         assert_eq!(replica.restore_over(None), (1 << 20) + 3);
-        let known = Some(replica.load().1).filter(|_| is_known);
+        let known = is_known.then(|| replica.load().1);
 
         let large = File::options().write(true).open(replica.path("large")).unwrap();
         large.write_all_at(b"new", 100_000).unwrap();

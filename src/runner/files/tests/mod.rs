@@ -258,7 +258,7 @@ fn contents(root: &Path) -> BTreeMap<PathBuf, String> {
             true => fs::read(&at).unwrap(),
             false => fs::read_link(&at).unwrap_or_default().into_os_string().into_vec(),
         };
-        let time = Some(found.modified().unwrap()).filter(|_| !found.is_dir());
+        let time = (!found.is_dir()).then(|| found.modified().unwrap());
         let attributes = ["user.0", "user.1"].map(|name| {
             let mut value = [0; 1024];
             rustix::fs::lgetxattr(&at, name, &mut value)
@@ -298,7 +298,7 @@ fn walk(root: &Path) -> BTreeMap<PathBuf, fs::Metadata> {
 /// Bytes in which no two blocks are equal.
 fn distinct(seed: u8, size: usize) -> Vec<u8> {
     let mut bytes = vec![seed; size];
-    for (number, page) in bytes.chunks_exact_mut(4096).enumerate() {
+    for (number, page) in bytes.as_chunks_mut::<4096>().0.iter_mut().enumerate() {
         page[..8].copy_from_slice(&(number as u64).to_le_bytes());
     }
     bytes

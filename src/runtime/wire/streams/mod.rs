@@ -207,7 +207,7 @@ impl Mux {
         header: &T,
         spare: u32,
     ) -> Result<Stream, StreamError> {
-        let header = postcard::to_stdvec(header).map_err(|_| StreamError::Encode)?;
+        let header = postcard::to_vec(header).map_err(|_| StreamError::Encode)?;
         let header = Bytes::from(header);
         let opened = self
             .shared

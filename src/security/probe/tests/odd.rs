@@ -30,7 +30,7 @@ async fn another_version_is_told_as_one_on_both_sides() {
 /// The frame of a `ProbeReply::Runner` with this name, as whoever obeys no rule writes it.
 fn named(name: &str) -> Vec<u8> {
     // The number of the variant, and its fields.
-    let body = postcard::to_stdvec(&(1_u8, 1_u16, name, None::<u64>, [0_u8; 32])).unwrap();
+    let body = postcard::to_vec(&(1_u8, 1_u16, name, None::<u64>, [0_u8; 32])).unwrap();
     let mut frame = u32::try_from(body.len()).unwrap().to_be_bytes().to_vec();
     frame.extend(body);
     frame

@@ -41,7 +41,7 @@ fn propose(bench: &mut StateFixture, mut report: PlacementReport) {
         reports: vec![report],
     });
     assert!(command.since() <= bench.state.cluster_version());
-    let decoded = postcard::from_bytes(&postcard::to_stdvec(&command).unwrap()).unwrap();
+    let decoded = postcard::from_bytes(&postcard::to_vec(&command).unwrap()).unwrap();
     bench.apply(decoded).unwrap();
     let restored = State::read_from(&*invariants::bytes(&bench.state)).unwrap();
     assert_eq!(restored.placements, bench.state.placements);
@@ -53,7 +53,7 @@ fn of_old_runner(bench: &StateFixture, state: AgentState, reason: &str) -> Place
     let known = bench.seen(1, state);
     let variant: u8 = if state == AgentState::Running { 3 } else { 5 };
     let head = (known.placement, known.replica, known.epoch, known.generation);
-    let bytes = postcard::to_stdvec(&(head, variant, reason, known.restarts, known.number)).unwrap();
+    let bytes = postcard::to_vec(&(head, variant, reason, known.restarts, known.number)).unwrap();
     postcard::from_bytes(&bytes).unwrap()
 }
 
@@ -71,7 +71,7 @@ fn failing() -> StatusDetails {
 }
 
 fn stores_details(bench: &StateFixture) -> bool {
-    let bytes = postcard::to_stdvec(bench.state.active(replica(1)).unwrap()).unwrap();
+    let bytes = postcard::to_vec(bench.state.active(replica(1)).unwrap()).unwrap();
     bytes.windows(7).any(|name| name == b"details")
 }
 

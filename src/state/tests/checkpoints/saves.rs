@@ -311,7 +311,7 @@ fn the_commands_and_tables_of_saves_keep_their_encoding() {
     ];
     let mut encoded = std::collections::BTreeMap::new();
     for (name, command) in commands {
-        encoded.insert(name.to_owned(), postcard::to_stdvec(&command).unwrap());
+        encoded.insert(name.to_owned(), postcard::to_vec(&command).unwrap());
         // An operator cannot write while the replica is placed.
         assert_eq!(bench.apply(command).is_err(), name.ends_with("archive"), "{name}");
     }
@@ -319,7 +319,7 @@ fn the_commands_and_tables_of_saves_keep_their_encoding() {
     for (name, bytes) in golden("tests/golden/saves.txt", encoded) {
         let again = match name.as_str() {
             "snapshot" => property::invariants::bytes(&State::read_from(&*bytes).unwrap()),
-            _ => postcard::to_stdvec(&postcard::from_bytes::<Command>(&bytes).unwrap()).unwrap(),
+            _ => postcard::to_vec(&postcard::from_bytes::<Command>(&bytes).unwrap()).unwrap(),
         };
         assert!(again == bytes, "{name}");
     }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 fn comes_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     let (back, rest): (T, _) = postcard::take_from_bytes(&bytes).unwrap();
     assert_eq!(&back, value);
     assert!(rest.is_empty(), "{value:?}");

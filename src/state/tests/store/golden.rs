@@ -51,7 +51,7 @@ fn commands_of_before_are_read_as_they_were_written() {
     let mut new = BTreeMap::new();
     for (_, proposal) in proposals() {
         let name = format!("command-{:02}", number(&proposal.command));
-        let bytes = postcard::to_stdvec(&proposal).unwrap();
+        let bytes = postcard::to_vec(&proposal).unwrap();
         new.entry(name).or_insert(bytes);
     }
     assert_eq!(new.len(), COMMANDS);
@@ -59,7 +59,7 @@ fn commands_of_before_are_read_as_they_were_written() {
         let read: Proposal = postcard::from_bytes(&bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
         let expected = name.strip_prefix("command-").unwrap().parse::<usize>().unwrap();
         assert_eq!(number(&read.command), expected, "{name}");
-        let again = postcard::to_stdvec(&read).unwrap();
+        let again = postcard::to_vec(&read).unwrap();
         assert_eq!(HEXLOWER.encode(&again), HEXLOWER.encode(&bytes), "{name}");
     }
 }

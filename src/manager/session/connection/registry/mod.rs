@@ -291,7 +291,7 @@ impl SessionRegistry {
     pub(in crate::session) fn send_to(&self, manager: &str, count: usize, is_drain: bool) {
         let sessions = self.with(|sessions| sessions.clone());
         let free = sessions.values().filter(|one| is_drain || !one.streams.is_used());
-        for handle in free.choose_multiple(&mut rand::rng(), count) {
+        for handle in free.sample(&mut rand::rng(), count) {
             handle.prefer(manager);
         }
     }

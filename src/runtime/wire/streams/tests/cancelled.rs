@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, task::Poll};
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::*;
 

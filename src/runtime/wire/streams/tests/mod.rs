@@ -6,7 +6,7 @@ mod raw;
 
 use std::io::ErrorKind;
 
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::Deserialize;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, duplex},
