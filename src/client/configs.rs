@@ -45,7 +45,8 @@ impl Client {
                 "{what} contains characters that are not allowed in an HTTP header"
             ))
         };
-        let kind = HeaderValue::from_str(content_type).map_err(|_| unusable("the content type"))?;
+        let kind =
+            HeaderValue::from_bytes(content_type.as_bytes()).map_err(|_| unusable("the content type"))?;
         let mut request = condition.on(Outgoing::write(Method::PUT, at("configs", name)));
         request.body = value.into();
         request = request.header(CONTENT_TYPE, kind);

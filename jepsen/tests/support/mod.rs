@@ -32,14 +32,11 @@ impl Drop for Dev {
     }
 }
 
-/// The product's binary, which is built beside this test.
+/// The product's binary, which is built beside the harness's.
 pub fn binary() -> PathBuf {
-    let test = std::env::current_exe().expect("a test has a path");
-    let beside = test
-        .parent()
-        .and_then(Path::parent)
-        .expect("a test stands in `deps`");
-    let path = std::env::var_os("QUORATE_BINARY").map_or_else(|| beside.join("quorate"), PathBuf::from);
+    let beside = Path::new(env!("CARGO_BIN_EXE_jepsen"));
+    let path =
+        std::env::var_os("QUORATE_BINARY").map_or_else(|| beside.with_file_name("quorate"), PathBuf::from);
     assert!(
         path.is_file(),
         "{} is not there: `cargo build --bin quorate` makes it",

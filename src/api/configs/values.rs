@@ -158,7 +158,7 @@ fn kind(content_type: &str) -> HeaderValue {
         "application/json" => HeaderValue::from_static("application/json"),
         "application/octet-stream" => HeaderValue::from_static("application/octet-stream"),
         // What is none, and should not be there, is told as bytes.
-        other => HeaderValue::from_str(other)
+        other => HeaderValue::from_bytes(other.as_bytes())
             .unwrap_or_else(|_| HeaderValue::from_static("application/octet-stream")),
     }
 }

@@ -389,7 +389,7 @@ mod tests {
     fn call(method: &str, uri: &str, headers: &[(&str, &str)]) -> RequestContext {
         let mut builder = axum::http::Request::builder().method(method).uri(uri);
         for (name, value) in headers {
-            builder = builder.header(*name, *value);
+            builder = builder.header(*name, value.as_bytes());
         }
         let (parts, ()) = builder.body(()).unwrap().into_parts();
         RequestContext::of(parts)

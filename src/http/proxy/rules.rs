@@ -76,9 +76,9 @@ fn invalid(why: impl Into<String>) -> Problem {
     Problem::new(Code::InvalidRequest, why)
 }
 
-/// A header's value of a name, an address or a path. None of them has control characters.
+/// A header's value of a name, an address or a path. None of them has control characters, but a path may have raw UTF-8.
 pub(crate) fn text(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static(""))
 }
 
 /// The words of a header that is a list, in lower case.

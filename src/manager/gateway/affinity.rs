@@ -87,7 +87,9 @@ mod tests {
     fn only_the_requests_of_an_open_page_follow_its_process() {
         let pin = |cookie: &str, accept: &str| {
             let headers = [(header::COOKIE, cookie), (header::ACCEPT, accept)];
-            let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
+            let headers = HeaderMap::from_iter(
+                headers.map(|(name, value)| (name, value.as_bytes().try_into().unwrap())),
+            );
             Cookie::of(&headers).map(|cookie| cookie.pin(&headers))
         };
         assert_eq!(pin("a=ü; quorate-replica=2", "*/*"), Some(Pin::Prefer(2)));

@@ -185,7 +185,7 @@ impl TaskSearch {
             .insert("mcp-method", HeaderValue::from_static("tasks/get"));
         request
             .headers
-            .insert("mcp-name", HeaderValue::try_from(name).ok()?);
+            .insert("mcp-name", HeaderValue::from_bytes(name.as_bytes()).ok()?);
         Some(Self {
             task: Subject::Task(id),
             request,

@@ -289,7 +289,7 @@ impl Call {
         if self.site.has_prefix && request.method() == Method::GET && !uri.path()[1..].contains('/') {
             let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
             if let (Ok(to), false) = (
-                HeaderValue::try_from(format!("{}/{query}", uri.path())),
+                HeaderValue::from_bytes(format!("{}/{query}", uri.path()).as_bytes()),
                 is_upgrade,
             ) {
                 return Ok((StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, to)]).into_response());

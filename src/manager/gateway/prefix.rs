@@ -124,7 +124,7 @@ fn below(name: &str, uri: &Uri) -> Option<Response> {
 }
 
 fn redirect(to: String) -> Option<Response> {
-    let to = HeaderValue::try_from(to).ok()?;
+    let to = HeaderValue::from_bytes(to.as_bytes()).ok()?;
     let headers = [
         (header::LOCATION, to),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -230,5 +230,19 @@ impl Call {
         }
         let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish);
         Some(timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.status())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_keeps_raw_utf8() {
+        let response = below("shop", &"/käse?ü".parse().unwrap()).unwrap();
+        assert_eq!(
+            response.headers()[header::LOCATION].as_bytes(),
+            "/shop/käse?ü".as_bytes()
+        );
     }
 }

@@ -16,6 +16,9 @@ pub fn output(text: &str) -> String {
         } else if !head.is_empty() && cells.len() > 1 {
             let row = cells.iter().zip(&head).map(|(text, column)| cell(column, text));
             Vec::from_iter(row).join("  ")
+        } else if line.starts_with("waiting for broken to run") {
+            // Polling may or may not see that replica before it crashes.
+            continue;
         } else if after_replica(line).is_some_and(|rest| !rest.starts_with('|')) {
             // Polling sees a different selection of states each time.
             if std::mem::replace(&mut has_states, true) {

@@ -60,7 +60,7 @@ struct Attempt {
 }
 
 fn see_other(location: &str, cookie: Option<HeaderValue>) -> Result<Response, Problem> {
-    let location = HeaderValue::try_from(location).map_err(|_| invalid())?;
+    let location = HeaderValue::from_bytes(location.as_bytes()).map_err(|_| invalid())?;
     let mut response = (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response();
     response
         .headers_mut()

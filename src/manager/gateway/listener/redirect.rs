@@ -81,7 +81,7 @@ async fn answer(gateway: &Arc<Gateway>, request: Request) -> Result<Response, Pr
         .uri()
         .path_and_query()
         .map_or("/", |target| target.as_str());
-    let to = HeaderValue::try_from(format!("{}{target}", address.origin_of(&host)));
+    let to = HeaderValue::from_bytes(format!("{}{target}", address.origin_of(&host)).as_bytes());
     let to = to.map_err(|_| Problem::new(Code::InvalidRequest, "the path is not valid"))?;
     Ok((StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, to)]).into_response())
 }

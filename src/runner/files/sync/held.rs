@@ -76,10 +76,10 @@ impl<S> Held<S> {
         BATCH_BYTES << self.growth.len()
     }
 
-    /// Adapts the limit to the output that has arrived during a save.
-    fn resize(&mut self) {
+    /// Adapts the limit to a batch that a save has decided, and to the output that has arrived meanwhile.
+    fn resize(&mut self, decided: &Batch) {
         let limit = self.limit();
-        if self.next.bytes.len() < BATCH_BYTES {
+        if decided.bytes.len() + self.next.bytes.len() < BATCH_BYTES {
             self.growth.clear();
         } else if self.next.bytes.len() >= limit && limit < MAX_BATCH_BYTES {
             self.growth.extend(GROWTH.try_acquire_many(limit as u32));
@@ -155,7 +155,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
             let saved = ready!(saved.as_mut().poll(context));
             let mut batch = mem::take(batch);
             this.waiting = None;
-            this.resize();
+            this.resize(&batch);
             match saved {
                 Err(why) if !this.excuse(&mut batch) => this.withhold(&batch, why),
                 saved => this.release(batch, saved.is_ok()),
