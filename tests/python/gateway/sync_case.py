@@ -13,7 +13,7 @@ NOTES = ("one", "two", "three")
 
 def deploy_notes(test: GatewayTest, agent: str, protocol: str) -> None:
     command = [test.python("mcp2"), "notes.py", protocol]
-    test.cluster.cli("deploy", str(HERE / "agents/notes"), "--name", agent, "--expose", protocol, "--", *command)
+    test.cluster.cli("deploy", str(HERE / "agents/notes"), "--name", agent, "--expose", protocol, "--keep-files", "--", *command)
 
 
 def assert_answers_follow_saves(test: GatewayTest, agent: str, ask: Callable[[str], str]) -> None:
