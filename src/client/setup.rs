@@ -172,7 +172,7 @@ impl ClientBuilder {
         let tls = trust(self.ca.as_deref())?;
         let http = reqwest::Client::builder()
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-            .tls_backend_preconfigured(tls.clone())
+            .use_preconfigured_tls(tls.clone())
             .no_proxy()
             .dns_resolver(Arc::new(dns::Resolver))
             .redirect(reqwest::redirect::Policy::none())

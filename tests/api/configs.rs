@@ -220,7 +220,7 @@ async fn a_watch_tells_what_is_and_what_becomes_and_resumes() {
         .await
         .unwrap();
     let http = reqwest::Client::builder()
-        .tls_certs_only([reqwest::Certificate::from_pem(manager.ca.as_bytes()).unwrap()])
+        .add_root_certificate(reqwest::Certificate::from_pem(manager.ca.as_bytes()).unwrap())
         .no_proxy()
         .build()
         .unwrap();

@@ -91,7 +91,7 @@ impl Http {
     pub fn of(cluster: &Cluster, at: usize) -> Self {
         let read = |name: &str| std::fs::read_to_string(cluster.bundle().join(name)).unwrap();
         let roots = reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap();
-        let client = reqwest::Client::builder().tls_certs_only([roots]).no_proxy();
+        let client = reqwest::Client::builder().add_root_certificate(roots).no_proxy();
         Self {
             client: client.build().unwrap(),
             base: format!("https://127.0.0.1:{}", cluster.api_port(at)),

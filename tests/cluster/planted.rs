@@ -169,7 +169,7 @@ fn raw_client(cluster: &Cluster) -> reqwest::Client {
     let bearer = format!("Bearer {}", read("admin.token").trim());
     headers.insert("authorization", bearer.parse().unwrap());
     reqwest::Client::builder()
-        .tls_certs_only([reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap()])
+        .add_root_certificate(reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap())
         .default_headers(headers)
         .build()
         .unwrap()

@@ -23,7 +23,7 @@ impl PlainClient {
         quorate_security::install_crypto();
         let one = |endpoint: &Endpoint| -> Result<Self> {
             let http = Client::builder()
-                .tls_certs_only([Certificate::from_pem(endpoint.ca.as_bytes())?])
+                .add_root_certificate(Certificate::from_pem(endpoint.ca.as_bytes())?)
                 // Without it, managers hide the fields that the first releases did not have.
                 .user_agent("jepsen")
                 .timeout(PATIENCE)

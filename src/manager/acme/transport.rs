@@ -64,7 +64,7 @@ impl Transport {
             )
         })?;
         let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
+            .use_preconfigured_tls(Arc::unwrap_or_clone(tls))
             .https_only(true)
             .no_proxy()
             .dns_resolver(Arc::new(Resolver))

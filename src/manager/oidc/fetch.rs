@@ -145,12 +145,10 @@ impl Fetch<'_> {
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .dns_resolver(Arc::new(dns::Resolver))
-            // Plain HTTP must work on a machine without root certificates.
-            .tls_certs_only([])
             .resolve_to_addrs(host, &addresses)
             .redirect(reqwest::redirect::Policy::none());
         if let Some(tls) = tls {
-            builder = builder.tls_backend_preconfigured(Arc::unwrap_or_clone(tls));
+            builder = builder.use_preconfigured_tls(Arc::unwrap_or_clone(tls));
         }
         builder.build().map_err(|error| error_chain(&error))
     }

@@ -292,7 +292,7 @@ fn client(collector: &Collector) -> Result<Client, Failure> {
     Client::builder()
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .default_headers(headers.ok_or_else(|| "`telemetry.headers` has an invalid header".to_owned())?)
-        .tls_backend_preconfigured(tls)
+        .use_preconfigured_tls(tls)
         .no_proxy()
         .dns_resolver(Arc::new(dns::Resolver))
         // A redirect could take the secret headers to another host.

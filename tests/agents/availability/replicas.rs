@@ -140,7 +140,7 @@ async fn usage_covers_all_processes_of_a_replica_and_no_others() {
     let read = |file| std::fs::read_to_string(stage.cluster.bundle().join(file)).unwrap();
     let ca = reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap();
     let http = reqwest::Client::builder()
-        .tls_certs_only([ca])
+        .add_root_certificate(ca)
         .no_proxy()
         .build()
         .unwrap();

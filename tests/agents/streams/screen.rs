@@ -31,7 +31,7 @@ impl Screen {
     async fn open(stage: &Stage, target: &str, start: Value) -> Self {
         let read = |name: &str| std::fs::read_to_string(stage.cluster.bundle().join(name)).unwrap();
         let ca = reqwest::Certificate::from_pem(read("ca.pem").as_bytes()).unwrap();
-        let http = reqwest::Client::builder().tls_certs_only([ca]).no_proxy();
+        let http = reqwest::Client::builder().add_root_certificate(ca).no_proxy();
         let url = format!(
             "https://127.0.0.1:{}/api/v1/{target}/exec",
             stage.cluster.api_port(1)

@@ -160,7 +160,7 @@ async fn only_the_managers_origins_may_call_the_api_from_a_page() {
 async fn a_subprotocol_carries_a_token_only_to_exec() {
     let manager = Manager::start().await;
     let roots = reqwest::Certificate::from_pem(manager.ca.as_bytes()).unwrap();
-    let http = reqwest::Client::builder().tls_certs_only([roots]).no_proxy();
+    let http = reqwest::Client::builder().add_root_certificate(roots).no_proxy();
     let http = http.build().unwrap();
     // There is no such agent, which only an authenticated caller learns.
     for (path, token, status) in [

@@ -201,11 +201,10 @@ impl Http {
             let tls = run_blocking(|| public_client(None)).await;
             let tls = tls.map_err(|error| setup(&error))?;
             let tls = tls.map_err(|error| setup(&error))?;
-            client = client.tls_backend_preconfigured(Arc::unwrap_or_clone(tls));
+            client = client.use_preconfigured_tls(Arc::unwrap_or_clone(tls));
         } else {
             // Plain HTTP needs no root certificates, but reqwest panics without a TLS provider.
             install_crypto();
-            client = client.tls_certs_only([]);
         }
         client.build().map(Self).map_err(|error| setup(&error))
     }

@@ -28,12 +28,11 @@ pub(super) fn request(method: Method, url: Url, ca: Option<&str>) -> Result<Requ
     let builder = reqwest::Client::builder()
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .dns_resolver(Arc::new(dns::Resolver))
-        .tls_certs_only([])
         .timeout(TIMEOUT);
     let builder = if url.scheme() == "https" {
         let tls = public_client(ca).map_err(|error| error_chain(&error))?;
         builder
-            .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
+            .use_preconfigured_tls(Arc::unwrap_or_clone(tls))
             .https_only(true)
             .redirect(Policy::limited(4))
     } else {

@@ -54,7 +54,6 @@ impl Visitor {
         let mut visitor = Self {
             http: http
                 .no_proxy()
-                .tls_certs_only([])
                 .timeout(CALL_TIMEOUT)
                 .build()
                 .map_err(io::Error::other)?,
