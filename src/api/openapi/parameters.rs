@@ -88,7 +88,7 @@ parameters! {
     /// Of a change that may be dangerous.
     Allowing = [query("allow", "the dangers that this change may have, separated by commas", any_of::<Danger>())];
     /// Of what is about one replica.
-    OfReplica = [query("replica", "the replica number; defaults to 1", revision())];
+    OfReplica = [query("replica", "the replica number; defaults to 1", any_ordinal())];
     /// Of a file or directory in a save.
     InSave = [
         query("at", "the save: a version, an RFC 3339 time, or an age such as `10m ago`; defaults to the latest", text().into()),
@@ -96,7 +96,7 @@ parameters! {
         query("path", "a path in the save, or beside the code; defaults to the whole save", text().into())
     ];
     /// Of a list that covers all replicas.
-    OnlyReplica = [query("replica", "only the items of the replica with this number", revision())];
+    OnlyReplica = [query("replica", "only the items of the replica with this number", any_ordinal())];
     /// Of a list of checkpoints.
     WithDigests = [query("digests", "compute the `sha256` of state directories; defaults to true", bool::schema())];
     /// Of the bytes of a checkpoint that are read from somewhere on.
@@ -140,6 +140,12 @@ parameters! {
     OnlyCreate = [header("If-None-Match", "`*` returns 412 if the object exists", one_of(&["*"]))];
     /// Of a change that the log remembers.
     Keyed = [header("Idempotency-Key", "retries with the same key take effect only once and return the same response", key())];
+}
+
+/// For a call that accepts the number of a replica which cannot exist, and finds nothing.
+fn any_ordinal() -> RefOr<Schema> {
+    let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0));
+    number.maximum(Some(u32::MAX)).into()
 }
 
 fn ordinal() -> RefOr<Schema> {
