@@ -78,7 +78,7 @@ impl Recent {
         } else if is_file && flags.intersects(ReadFlags::MODIFY | ReadFlags::ATTRIB) {
             activity.written = Some(now);
         } else if flags == ReadFlags::DELETE && activity.created > self.taken && is_sqlite_scratch(name) {
-            // No cut has the file. What it had is lost, or was copied to a file that has its own event.
+            // The file was created and deleted between two cuts. If its data was copied, the target has its own event.
             *activity = Activity {
                 moved: activity.moved,
                 ..Activity::default()

@@ -34,7 +34,7 @@ use crate::{
     save_format::Entry,
 };
 
-/// What the inspections of one cut have found.
+/// The results of one cut's inspections.
 pub(super) struct Findings {
     /// From before the first inspection.
     began: Tick,

@@ -104,7 +104,7 @@ impl Relay {
     }
 }
 
-/// What the connections of one process share.
+/// The state shared by one process's relayed connections.
 struct Carrier {
     gate: Gate,
     lease: Option<Lease>,
