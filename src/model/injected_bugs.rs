@@ -92,6 +92,15 @@ bugs! {
     StaleDeltaAccepted "stale-delta-accepted":
         "a save of an earlier epoch is accepted: it changes the files under the replica's next process",
         shown by "files" under "a paused manager, and the death of a machine";
+    LastCommitTrusted "last-commit-trusted":
+        "the last commit in an SQLite write-ahead log is not read again: a save misses the commit that overwrites it",
+        shown by "a database with several writers" under "the death of a writer";
+    FilesBehindWal "files-behind-wal":
+        "a cut beside new commits ignores changes of other files too: a saved row lacks the file that was written before it",
+        shown by "files" under "the death of a machine";
+    InlineDeltaNotInSnapshot "inline-delta-not-in-snapshot":
+        "a snapshot lacks the deltas that travelled in the log: a manager that starts from it cannot serve their saves",
+        shown by "files with sync, with a small raft.snapshot_every" under "kill all";
     SegmentCollectedEarly "segment-collected-early":
         "a fold also releases the deltas that came after it: the latest save loses their blobs",
         shown by "files" under "the death of a machine";

@@ -85,6 +85,9 @@ impl State {
         holds(self.saves_are_sound(), &|| {
             "a save has no chain, or a chain no save".into()
         })?;
+        holds(self.inline_deltas_are_sound(), &|| {
+            "an inline delta is missing, or has outlived its chains".into()
+        })?;
         let has_checkpoint = |(id, version): (&crate::model::ReplicaId, &u64)| {
             self.checkpoints(*id).iter().any(|one| one.version == *version)
         };

@@ -47,7 +47,9 @@ use quorate_model::{self as model, command};
 use self::{
     access::{audit::Audit, namespaces::Upload},
     agents::{emergency::Hold, placement::Placements},
-    checkpoints::{going_back::DirectoryUse, restore_points::RestorePoint, saves::Saves},
+    checkpoints::{
+        going_back::DirectoryUse, inline::InlineDeltas, restore_points::RestorePoint, saves::Saves,
+    },
     cluster::events::Events,
     hub::{Discarded, HubHead, RecentMessageIds},
     store::{
@@ -193,6 +195,7 @@ pub struct State {
     /// The segments of the checkpoints that are incremental saves.
     saves: OrdMap<ReplicaId, Arc<Saves>>,
     directories: OrdMap<ReplicaId, DirectoryUse>,
+    inline_deltas: InlineDeltas,
     index: Index,
     written: Written,
 }
@@ -256,6 +259,7 @@ const PARTS: &[Part] = &[
     part!(uploads, table "uploads", Checkpoint),
     part!(saves, table "saves", Checkpoint),
     part!(directories, table "directories"),
+    part!(inline_deltas, table "inline-deltas"),
 ];
 
 impl State {

@@ -27,6 +27,7 @@ use crate::{
     oracle::Verdict,
     plan::has_bank,
     runners::{CONTAINERS, Runners},
+    saves::Saves,
     world::Shared,
 };
 
@@ -60,12 +61,14 @@ pub struct AgentCounts {
     pub reverted: u64,
     pub runner_faults: u64,
     pub fenced: u64,
+    pub saves: u64,
 }
 
 /// The agents of a run. All their chance comes from `rng`, so that a run without them draws what it always drew.
 pub struct Agents {
     pub rng: StdRng,
     pub runners: Runners,
+    pub saves: Saves,
     pub counts: AgentCounts,
     /// If a run has the bank, it is the only agent.
     pub bank: Option<Bank>,
@@ -84,6 +87,7 @@ impl Agents {
         Self {
             rng: StdRng::seed_from_u64(seed ^ 0x6167_656e),
             runners: Runners::new(),
+            saves: Saves::default(),
             counts: AgentCounts::default(),
             bank: has_bank(seed).then(Bank::default),
             acknowledged: Vec::new(),
@@ -113,6 +117,7 @@ impl Agents {
                 stops_few_enough(agent, before, after)?;
             }
         }
+        self.saves.take(command, reply, before, after)?;
         let bank = self.bank.as_mut();
         bank.map_or(Ok(()), |bank| bank.take(command, reply, before, after))
     }
@@ -192,6 +197,7 @@ impl Agents {
     /// All that was acknowledged stands in the log, and has taken effect there.
     pub fn finish(&self) -> Verdict {
         self.bank.as_ref().map_or(Ok(()), Bank::finish)?;
+        self.saves.finish()?;
         let is_lost = |(at, command): &&(Revision, Command)| self.accepted.get(at) != Some(command);
         let lost = self.acknowledged.iter().find(is_lost);
         lost.map_or(Ok(()), |lost| Err(format!("acknowledged and lost: {lost:?}")))

@@ -9,7 +9,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use quorate_consensus::DEADLINE;
 use quorate_control::liveness::HeartbeatBatch;
 use quorate_model::{
-    AgentState, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement, PlacementId,
+    AgentState, Capabilities, ContainerId, ContainerState, DisconnectPolicy, IncarnationClaim, Placement,
+    PlacementId,
     command::{AgentCommand, Command, ContainerCommand, Outcome, Principal},
     hub::{HubCaller, ProcessIdentity},
     session::PlacementReport,
@@ -24,6 +25,7 @@ use crate::{
     bank::handler::{self, Handler},
     leader::Manager,
     oracle::Verdict,
+    saves,
     world::{ManagerRequest, Shared, World},
 };
 
@@ -213,7 +215,10 @@ pub async fn serve(world: &Shared, manager: &Manager, session: Session) -> Optio
         address: format!("10.0.0.{}:1", session.container.0),
         engine_container: None,
         labels: Default::default(),
-        capabilities: Default::default(),
+        capabilities: Capabilities {
+            runner: env!("CARGO_PKG_VERSION").into(),
+            ..Capabilities::default()
+        },
         resources: Default::default(),
         // All its starts have one directory.
         start: IncarnationClaim {
@@ -247,6 +252,7 @@ pub async fn serve(world: &Shared, manager: &Manager, session: Session) -> Optio
         over = follow(world, manager, session, boot) => over,
         over = beat(world, manager, session, boot) => over,
         over = handler::run(world, consensus, session), if has_bank => over,
+        over = saves::run(world, consensus, session), if !has_bank => over,
     }
 }
 

@@ -172,7 +172,7 @@ const BANK_COUNTS: [(&str, Count); 9] = [
 
 /// Over many seeds each kind of trouble must have come, and have had an effect.
 fn everything_happened(reports: &[Report]) {
-    let counted: [(&str, Count); 21] = [
+    let counted: [(&str, Count); 22] = [
         ("kills", |r| r.happened.kills),
         ("power cuts", |r| r.happened.power_cuts),
         ("storage deaths", |r| r.happened.storage_deaths),
@@ -190,6 +190,7 @@ fn everything_happened(reports: &[Report]) {
         ("roll-outs", |r| r.agents.rolled_out),
         ("reverts", |r| r.agents.reverted),
         ("fenced containers", |r| r.agents.fenced),
+        ("saves", |r| r.agents.saves),
         ("repeated messages", |r| r.messages.repeated),
         ("duplicates", |r| r.messages.duplicates),
         ("dead letters", |r| r.messages.dead),

@@ -29,6 +29,8 @@
 //! for, and no roll-out has stopped too many. No exclusive replica ever has two processes. What was acknowledged stands in
 //! the log. Within 30 s of the cluster's recovery all that is wanted runs at its newest generation, and nothing else does.
 //!
+//! The processes of one agent also save, with deltas that travel in the log (`saves`). No confirmed delta is lost or added twice.
+//!
 //! # Messages
 //!
 //! About every fifteenth seed has messages in place of agents (`messages`). Operators send to inboxes and to a topic, and they
@@ -58,7 +60,7 @@
 //! # What it leaves out
 //!
 //! The HTTP API and the gateway, TLS and authentication, sled and real files, threads, real time, the runner and its sessions,
-//! agents' processes, container engines, blobs and checkpoints, migrations, a manager's `hub` service, and the sealing of
+//! agents' processes, container engines, blobs, migrations, a manager's `hub` service, and the sealing of
 //! secrets. Clients and runners are models that call consensus directly. The other tests in `tests/` and `jepsen/` run the
 //! real program.
 
@@ -79,6 +81,7 @@ mod regressions;
 mod replay;
 mod run;
 mod runners;
+mod saves;
 mod script;
 mod seeds;
 mod storage;

@@ -19,7 +19,7 @@ use crate::{
     },
     model::{
         Agent, AgentId, Name, ReplicaId, Revision, Timestamp,
-        save::{SaveChoice, Segment},
+        save::{SaveChoice, SaveSegment},
         text::sanitize,
     },
     openapi::parameters::{FromOffset, InSave, Keyed, Paged},
@@ -98,7 +98,7 @@ struct Chosen {
     replica: ReplicaId,
     version: Revision,
     saved_at: Option<Timestamp>,
-    segments: Vec<Segment>,
+    segments: Vec<SaveSegment>,
 }
 
 impl Chosen {

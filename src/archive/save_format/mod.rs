@@ -14,6 +14,7 @@
 
 mod export;
 mod fold;
+mod inline;
 mod reader;
 mod segment;
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod tree;
 pub use self::{
     export::Export,
     fold::Fold,
+    inline::{compress_segment, expand_segment},
     reader::{Catalog, Source, Template},
     segment::{Header, Layout},
     tree::{BLOCK_BYTES, BlockId, Details, Entry, File, HOLE, Owner, Totals, Tree, block_id, content_hash},

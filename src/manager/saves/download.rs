@@ -22,7 +22,7 @@ use super::{
 use crate::{
     blobs::Blobs,
     http::Problem,
-    model::{AgentId, BlobId, ReplicaId, Revision, digest::Digest, save::Segment},
+    model::{AgentId, BlobId, ReplicaId, Revision, digest::Digest, save::SaveSegment},
     task::{run_blocking, spawn_boxed},
 };
 
@@ -67,7 +67,7 @@ impl Downloads {
     pub async fn archive(
         &self,
         blobs: &Arc<Blobs>,
-        segments: Vec<Segment>,
+        segments: Vec<SaveSegment>,
         offset: u64,
     ) -> Result<Content, Problem> {
         Ok(self.open(blobs, segments).await?.archive(offset))
@@ -77,7 +77,7 @@ impl Downloads {
     ///
     /// # Errors
     /// `blob_missing`.
-    pub async fn open(&self, blobs: &Arc<Blobs>, segments: Vec<Segment>) -> Result<OpenSave, Problem> {
+    pub async fn open(&self, blobs: &Arc<Blobs>, segments: Vec<SaveSegment>) -> Result<OpenSave, Problem> {
         let source = StoredSave::open(blobs, segments);
         OpenSave::load(source, self.places.clone().acquire_owned().await.ok()).await
     }
@@ -118,7 +118,12 @@ impl Downloads {
     }
 
     /// Adds the SHA-256 of a save's archive to the cache, unless the save cannot be read. Once begun, this outlives its caller.
-    pub async fn compute_digest(self: &Arc<Self>, blobs: &Arc<Blobs>, save: SaveId, segments: Vec<Segment>) {
+    pub async fn compute_digest(
+        self: &Arc<Self>,
+        blobs: &Arc<Blobs>,
+        save: SaveId,
+        segments: Vec<SaveSegment>,
+    ) {
         let turn = self.hashing.clone().acquire_owned().await;
         if self.cached_digest(save).is_some() {
             return;

@@ -90,6 +90,7 @@ async fn fold(
         return Ok(());
     };
     let mut source = StoredSave::open(blobs, old.clone());
+    let old = Vec::from_iter(old.into_iter().map(|one| one.place));
     let (catalog, tree) = Catalog::load(&mut source).await?;
     let (plan, catalog, old) =
         run_blocking(move || (Fold::plan(&catalog, &tree, &old), catalog, old)).await?;

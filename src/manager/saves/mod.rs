@@ -1,7 +1,8 @@
 //! The managers' part in the incremental saves of state directories.
 //!
 //! ```text
-//!  runners ──small deltas──> batch: one blob for many replicas ──┐
+//!  runners ──awaited ones──> inline: in the log and the state ───┐
+//!     ├──────small deltas──> batch: one blob for many replicas ──┤
 //!     └──────large deltas──> blobs of their own ─────────────────┴─> chain ──> fold (leader): blobs of one replica
 //!                                                                      └─────> restores, and downloads as tar archives
 //! ```
@@ -13,11 +14,13 @@ mod batch;
 mod download;
 mod files;
 mod fold;
+mod inline;
 mod source;
 mod upload;
 
 pub(crate) use self::{
     batch::{Batcher, Committed},
+    inline::InlineSaves,
     source::StoredSave,
 };
 pub use self::{

@@ -80,7 +80,7 @@ use crate::{
     hub::Hub,
     model::{RunnerTelemetry, session::FromManager},
     peers::Peers,
-    saves::Batcher,
+    saves::{Batcher, InlineSaves},
     security::Keyring,
     task::SpawnBoxed,
 };
@@ -133,6 +133,7 @@ struct Core {
     samples: Arc<Samples>,
     blobs: Arc<Blobs>,
     saves: Batcher,
+    inline_saves: InlineSaves,
     hub: Arc<Hub>,
     streams: Arc<Streams>,
     /// Connections for streams that there may be more.
@@ -195,6 +196,7 @@ impl SessionServer {
             complaints: Complaints::default(),
             allowances: RunnerLimitsTable::default(),
             saves,
+            inline_saves: InlineSaves::default(),
             samples,
             blobs,
             hub,

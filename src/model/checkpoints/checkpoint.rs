@@ -201,6 +201,8 @@ pub enum RunnerCall {
         /// The link's position in the spec of that placement.
         index: usize,
     },
+    /// Like [`Self::PutSave`], in one round trip. It needs [`INLINE_SAVES_VERSION`](crate::session::INLINE_SAVES_VERSION).
+    PutInlineSave(super::save::InlineHeader),
 }
 
 impl RunnerCall {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use super::history::{SaveChoice, SavedFile, rfc_3339};
 pub use super::scratch::is_scratch;
-use crate::{Blob, PlacementId, Revision, Timestamp};
+use crate::{Blob, BlobId, PlacementId, Revision, Timestamp};
 
 /// The directory of a save with the files that differ from the replica's bundle.
 pub const SAVED_CODE: &str = ".quorate-files/code";
@@ -36,13 +37,17 @@ pub const MAX_SEGMENT_BYTES: u32 = 4 << 20;
 /// The largest delta that shares a blob with those of other replicas.
 pub const MAX_BATCHED_BYTES: u32 = 1 << 20;
 
+/// The largest delta that travels in a log entry, after and before its compression.
+pub const MAX_INLINE_BYTES: u32 = 48 << 10;
+pub const MAX_INLINE_SEGMENT_BYTES: u32 = 512 << 10;
+
 /// The most ranges in one [`SegmentRead`].
 pub const MAX_RANGES: usize = 4096;
 
 /// The largest frame with a [`SegmentRead`], or with the sizes of a save's segments.
 pub const MAX_SAVE_FRAME_BYTES: usize = 256 << 10;
 
-/// The place of one segment of a save: a whole blob, or a part of one that several replicas share.
+/// The place of one segment of a save: a whole blob, a part of one that several replicas share, or the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Segment {
     pub blob: Blob,
@@ -60,6 +65,32 @@ impl Segment {
         }
     }
 
+    /// The segment that the save with this version has put into the state. Its blob is empty, which no real one is.
+    pub fn inline(version: Revision, bytes: u32) -> Self {
+        let mut id = [0; 32];
+        id[..8].copy_from_slice(&version.to_le_bytes());
+        let blob = Blob {
+            id: BlobId(id),
+            bytes: 0,
+        };
+        Self {
+            blob,
+            offset: 0,
+            bytes,
+        }
+    }
+
+    /// The version that was passed to [`Self::inline`]. It is `None` for a segment in a blob.
+    pub fn inline_version(self) -> Option<Revision> {
+        let version = self.blob.id.0.first_chunk().filter(|_| self.blob.bytes == 0)?;
+        Some(Revision::from_le_bytes(*version))
+    }
+
+    /// The blob that has its bytes, unless they are in the state.
+    pub fn stored_in(self) -> Option<Blob> {
+        self.inline_version().is_none().then_some(self.blob)
+    }
+
     pub fn is_whole(self) -> bool {
         self == Self::whole(self.blob)
     }
@@ -72,6 +103,14 @@ impl Segment {
             self.bytes.into()
         }
     }
+}
+
+/// One segment of a save that is being read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SaveSegment {
+    pub place: Segment,
+    /// Its compressed bytes, if it is in the state. A reader keeps them even if the save is folded meanwhile.
+    pub inline: Option<Bytes>,
 }
 
 /// Some bytes of a save. The segment is named by its position, so a reader cannot reach another replica's data.
@@ -101,6 +140,18 @@ pub struct SaveHeader {
     pub batched: Option<u32>,
     /// The number of changed files that only the periodic comparison found.
     pub missed: u32,
+}
+
+/// A small save that output is waiting for. Its compressed segment follows at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InlineHeader {
+    /// `batched` has the segment's size before compression.
+    pub save: SaveHeader,
+    pub compressed_bytes: u32,
+    pub age: SaveAge,
+    /// The time of a recent save, plus the time that has passed on the runner between the two cuts. Unlike `age`, it does
+    /// not depend on how long the call is in transit. If it is absent or implausible, the manager asks for a [`SaveAge`].
+    pub at: Option<Timestamp>,
 }
 
 /// The frame with which a runner answers the manager's first response to a [`SaveHeader`].

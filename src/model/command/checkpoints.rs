@@ -1,5 +1,6 @@
-//! Commands that change checkpoints. A checkpoint's data is on a quorum of managers before its command is proposed.
+//! Commands that change checkpoints. A checkpoint's data is in its command, or on a quorum of managers before that is proposed.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Precondition, Rejection};
@@ -117,6 +118,17 @@ pub enum SaveCommand {
     /// Gives up the history that a quota needs, and at least `bytes` of it for a manager whose disk is nearly full. `quota` is
     /// that manager's `blobs.quota`.
     TrimHistory { bytes: u64, quota: u64 },
+    /// Adds one save, whose only segment is in this command and then in the state, until it is folded. The outcome is
+    /// [`SaveOutcome::Skipped`] if the state has no room for it.
+    PutInline {
+        /// Its `segments` are ignored.
+        save: Box<NewSave>,
+        /// The size of the segment before compression.
+        bytes: u32,
+        compressed: Bytes,
+        /// The proposer's `blobs.quota`.
+        quota: u64,
+    },
 }
 
 /// One save in [`SaveCommand::Put`].
@@ -144,7 +156,7 @@ pub enum SaveOutcome {
     },
     /// Its writer is fenced, or it exceeds a quota.
     Rejected(Rejection),
-    /// Its segments are no longer stored, or the entry has another save of its agent. It can be sent again.
+    /// Its segments are not stored, or the entry has another save of its agent. It can be sent again.
     Skipped,
 }
 

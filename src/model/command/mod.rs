@@ -161,6 +161,7 @@ impl Command {
                             ..
                         }
                 )
+                | Self::Checkpoint(CheckpointCommand::Save(SaveCommand::PutInline { .. }))
                 | Self::Pool(PoolCommand::Create { .. })
                 | Self::Namespace(NamespaceCommand::Put { .. })
                 | Self::Sso(SsoCommand::PutRule { .. })
@@ -192,6 +193,7 @@ impl Command {
                 _ => 5,
             },
             Self::Cluster(ClusterCommand::Finalize { .. }) => 1,
+            Self::Checkpoint(CheckpointCommand::Save(SaveCommand::PutInline { .. })) => 5,
             Self::Cluster(ClusterCommand::SetGatewayPolicy { policy, .. }) if policy.tcp.is_some() => 5,
             // An older manager would offer this client, and its secret, to `quorate login`.
             Self::Sso(SsoCommand::PutRule { spec, .. }) if spec.browser && spec.is_for_callers() => 5,

@@ -28,6 +28,9 @@ pub const PROTOCOL: Versions = Versions::between(14, DETAILS_VERSION);
 /// The version from which a report may carry fields beside the text of its reason.
 pub const DETAILS_VERSION: u16 = 15;
 
+/// The version from which a manager accepts [`RunnerCall::PutInlineSave`](crate::RunnerCall::PutInlineSave).
+pub const INLINE_SAVES_VERSION: u16 = 15;
+
 /// The versions that a process offers and takes: [`PROTOCOL`], and where it plays the next version one more.
 pub fn spoken() -> Versions {
     let last = PROTOCOL.highest();

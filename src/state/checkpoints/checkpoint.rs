@@ -284,8 +284,10 @@ impl State {
         let (after, has) = (self.blobs_of(replica), self.segments_of(replica));
         self.count_data(replica.agent, weight_of(&before, &had), weight_of(&after, &has));
         has.difference(&had).for_each(|new| self.index.note_segment(*new));
-        had.difference(&has)
-            .for_each(|old| self.index.forget_segment(*old));
+        for old in had.difference(&has) {
+            self.index.forget_segment(*old);
+            self.release_inline(replica, *old);
+        }
         after.into_iter().for_each(|blob| self.index.note_blob(blob));
         before.into_iter().for_each(|blob| self.index.forget_blob(blob));
     }

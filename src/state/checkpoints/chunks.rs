@@ -172,7 +172,10 @@ impl State {
         match self.content_of(replica, checkpoint.version) {
             Content::Blob => vec![checkpoint.blob],
             Content::Chunks(chunks) => chunks.to_vec(),
-            Content::Chain(chain) => chain.segments(Revision::MAX).map(|one| one.blob).collect(),
+            Content::Chain(chain) => chain
+                .segments(Revision::MAX)
+                .filter_map(|one| one.stored_in())
+                .collect(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Folds the deltas of a save into segments of its own, which bounds its chain and releases the blobs that replicas share.
+//! Folds the deltas of a save into segments of its own, which bounds its chain and releases shared blobs and inline deltas.
 //!
 //! A fold changes where a save's data is, never what it is. So it needs no fencing, and may race with saves and with other folds.
 //! It ignores the quota, because it is what releases overwritten blocks.
@@ -9,7 +9,10 @@ use super::saves::{Chain, Delta};
 use crate::{
     Decision, State,
     command::{Outcome, Rejection, Stored},
-    model::{Blob, ReplicaId, Revision, Timestamp, save::Segment},
+    model::{
+        Blob, ReplicaId, Revision, Timestamp,
+        save::{SaveSegment, Segment},
+    },
 };
 
 /// A delta normally stays this long, so that a client can still download a save that it has just listed.
@@ -42,7 +45,9 @@ impl State {
         self.saves
             .keys()
             .filter_map(|replica| {
-                let is_short = is_short || self.is_short_of_blobs(*replica, quota);
+                let is_short = is_short
+                    || self.is_short_of_blobs(*replica, quota)
+                    || self.is_short_of_inline_room(*replica);
                 self.due_fold(*replica, now.max(self.now), is_short)
             })
             .collect()
@@ -91,14 +96,14 @@ impl State {
     }
 
     /// The segments that a fold replaces, unless it is no longer needed.
-    pub fn segments_to_fold(&self, replica: ReplicaId, through: Revision) -> Option<Vec<Segment>> {
+    pub fn segments_to_fold(&self, replica: ReplicaId, through: Revision) -> Option<Vec<SaveSegment>> {
         let chain = self
             .saves
             .get(&replica)?
             .chains
             .values()
             .find(|chain| builds_on(chain, through))?;
-        Some(chain.segments(through).collect())
+        Some(self.with_inline_bytes(replica, chain.segments(through)))
     }
 
     pub(super) fn stage_fold(&mut self, replica: ReplicaId, segments: &[Stored], is_first: bool) -> Decision {

@@ -15,7 +15,10 @@ use super::history::{Need, is_same_minute};
 use crate::{
     Decision, Index, State,
     command::{NewSave, Outcome, Rejection, SaveCommand, SaveOutcome, Stored},
-    model::{AgentId, Blob, Checkpoint, MAX_STATE_DIR_BYTES, ReplicaId, Revision, Timestamp, save::Segment},
+    model::{
+        AgentId, Blob, Checkpoint, MAX_STATE_DIR_BYTES, ReplicaId, Revision, Timestamp,
+        save::{SaveSegment, Segment},
+    },
 };
 
 /// A running process adds at most one save to the history in this time. Its other saves replace the latest one.
@@ -88,6 +91,12 @@ impl State {
                 Ok(Outcome::Done)
             }
             SaveCommand::Put { batch, saves } => self.put_saves(*batch, saves),
+            SaveCommand::PutInline {
+                save,
+                bytes,
+                compressed,
+                quota,
+            } => self.put_inline(save, *bytes, compressed, *quota),
             SaveCommand::StageFold {
                 replica,
                 segments,
@@ -207,7 +216,7 @@ impl State {
         })
     }
 
-    fn add_save(&mut self, save: &NewSave) {
+    pub(super) fn add_save(&mut self, save: &NewSave) {
         let (replica, link, version) = (save.replica, save.link, self.revision);
         let all = self.checkpoints(replica);
         let saved = Checkpoint {
@@ -353,7 +362,7 @@ impl State {
 
     /// The segments of an incremental save. One that was replaced stays readable until it is folded, so that a client can list the
     /// checkpoints of a busy replica and then download the latest one.
-    pub fn save_segments(&self, replica: ReplicaId, version: Revision) -> Option<Vec<Segment>> {
+    pub fn save_segments(&self, replica: ReplicaId, version: Revision) -> Option<Vec<SaveSegment>> {
         let chains = &self.saves.get(&replica)?.chains;
         let has_replaced = |chain: &&Arc<Chain>| {
             chain
@@ -364,7 +373,7 @@ impl State {
         let chain = chains
             .get(&version)
             .or_else(|| chains.values().find(has_replaced))?;
-        Some(chain.segments(version).collect())
+        Some(self.with_inline_bytes(replica, chain.segments(version)))
     }
 
     /// Whether only a runner of version 0.4 or later can restore the checkpoint that a replica would start from.
@@ -406,11 +415,15 @@ impl State {
 impl Index {
     pub(crate) fn note_segment(&mut self, segment: Segment) {
         self.blob_bytes += segment.weight();
-        self.name_blob(segment.blob);
+        if let Some(blob) = segment.stored_in() {
+            self.name_blob(blob);
+        }
     }
 
     pub(super) fn forget_segment(&mut self, segment: Segment) {
         self.blob_bytes -= segment.weight();
-        self.unname_blob(segment.blob);
+        if let Some(blob) = segment.stored_in() {
+            self.unname_blob(blob);
+        }
     }
 }

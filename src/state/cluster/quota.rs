@@ -118,6 +118,7 @@ impl State {
             + self.index.container_bytes
             + self.hub_totals().bytes
             + self.key_usage().memory
+            + self.inline_delta_bytes()
     }
 
     /// Refuses one more container when there are as many as there may be, or their records hold as much.

@@ -9,6 +9,7 @@ use crate::{
     ByState, State,
     access::namespaces::Holdings,
     agents::{placement::ByReplica, replica, shared_memory::SharedMemory, sleep::SleepIndex},
+    checkpoints::inline::InlineUsage,
     hub::HubIndex,
     migrations::drain_index::DrainIndex,
     model::{
@@ -75,6 +76,7 @@ pub(crate) struct Index {
     pub blobs: OrdMap<BlobId, (Blob, u32)>,
     /// The total size of checkpoints, bundles and packed states.
     pub blob_bytes: u64,
+    pub inline: InlineUsage,
     /// Which agents have a generation with which bundle.
     pub bundle_pins: OrdSet<(BundleId, AgentId)>,
     /// The agents whose current spec names each image, by image key.
@@ -127,6 +129,7 @@ impl State {
                 .into_iter()
                 .for_each(|one| index.note_segment(one));
         }
+        index.inline = InlineUsage::of(&self.inline_deltas);
         let parts = self.bundles.values().flat_map(|bundle| &bundle.parts);
         parts.for_each(|part| index.note_blob(*part));
         self.migrations.values().for_each(|one| index.note_migration(one));

@@ -88,6 +88,7 @@ impl State {
         })?;
         sections.had("head")?;
         planted!(DropDedupOnSnapshot => state.answers = super::idempotency::IdempotencyCache::default(););
+        planted!(InlineDeltaNotInSnapshot => state.inline_deltas.clear(););
         state.index = state.compute_index();
         Ok(state)
     }

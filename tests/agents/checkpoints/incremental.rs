@@ -53,7 +53,7 @@ async fn pause(stage: &Stage) {
 }
 
 /// The blob files of one manager that contain `text`.
-fn blobs_with(stage: &Stage, manager: usize, text: &str) -> Vec<PathBuf> {
+pub(super) fn blobs_with(stage: &Stage, manager: usize, text: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(stage.cluster.data_dir(manager).join("blobs"))
         .unwrap()
         .map(|entry| entry.unwrap().path());

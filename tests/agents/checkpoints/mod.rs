@@ -2,6 +2,7 @@
 
 mod blobs;
 mod incremental;
+mod inline;
 mod limits;
 mod power_cuts;
 mod recovery;

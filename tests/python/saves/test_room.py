@@ -1,6 +1,7 @@
 """Saves while the managers' disks are short of space. The disks are mounted in a namespace of the test's own."""
 
 import ctypes
+import itertools
 import os
 import shutil
 import subprocess
@@ -9,10 +10,28 @@ from pathlib import Path
 
 from harness import until
 
+from quorate import QuorateError
+
 from .save_case import SaveTest
 
 CLONE_NEWNS = 0x20000
 MIB = 1 << 20
+
+# Each request appends 20 KB that do not compress, and gets the number of requests so far.
+APPENDER = """
+import http.server, os
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open(os.environ["QUORATE_STATE_DIR"] + "/data", "ab") as file:
+            file.write(os.urandom(20_000))
+            count = str(file.tell() // 20_000).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(count)))
+        self.end_headers()
+        self.wfile.write(count)
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
 
 
 class SmallDisks(SaveTest):
@@ -75,3 +94,27 @@ class SmallDisks(SaveTest):
     def test_a_large_save_goes_to_the_managers_with_room(self) -> None:
         self.fill(self.manager_of_runner(), 45 * MIB)
         self.assert_saved("head -c 20M /dev/urandom >$QUORATE_WORK_DIR/new; mv $QUORATE_WORK_DIR/new large", "large")
+
+    def test_deltas_in_the_log_do_not_fill_the_disks(self) -> None:
+        self.cluster.cli("agent", "rm", self.agent, "--yes", "--wait")
+        self.deploy("/usr/bin/python3", "-c", APPENDER, on_disconnect="exclusive", expose={})
+
+        def append() -> int | None:
+            try:
+                return self.client.api("POST", f"agents/{self.agent}/proxy/")
+            except QuorateError:
+                return None
+
+        def saved_count() -> int:
+            return (self.download() / "data").stat().st_size // 20_000
+
+        self.until("it responds", append)
+        for manager in (1, 2, 3):
+            self.fill(manager, 44 * MIB)
+        acknowledged = list(itertools.takewhile(bool, (append() for _ in range(3000))))
+        self.assertLess(len(acknowledged), 3000)
+        self.assertGreater(min(shutil.disk_usage(self.disk(manager)).free for manager in (1, 2, 3)), 8 * MIB)
+        self.assertGreaterEqual(saved_count(), max(acknowledged, default=1))
+        for manager in (1, 2, 3):
+            os.truncate(self.disk(manager) / "filler", 0)
+        self.assertEqual(self.until("it responds again", append), saved_count())

@@ -2,8 +2,8 @@
 //!
 //! Each flush of sled wakes all its threads and waits for the disk twice. So changes are staged in memory, and a sync writes the
 //! new ones as one journal record. Sled gets them later, in batches and without a flush. Changes that are too large for a record,
-//! or that find the journal full, go to sled directly, and the next sync flushes it. So do changes that are still unsynced at a
-//! [tick](LogDisk::tick), which means that writes more than a second apart gain nothing from the journal.
+//! or that find the journal full, go to sled directly, and the next sync flushes it. A [tick](LogDisk::tick) journals the changes that
+//! are still unsynced, so that the journal stays in use however rare the writes are.
 //!
 //! Sled stores the journal's current generation. It gets a new one before any change that bypasses the journal, and the journal
 //! is overwritten only after sled was synced with it. A crash leaves sled with a prefix of its calls, so there are two cases:
@@ -250,13 +250,10 @@ impl LogDisk for JournaledDisk {
 
     fn tick(&self) -> io::Result<()> {
         self.sled.tick()?;
-        let has_unsynced = lock(&self.staged)
-            .as_ref()
-            .is_some_and(|staged| staged.unsynced.bytes > 0);
-        match &mut *lock(&self.journal) {
-            Some(journal) if has_unsynced => self.bypass(journal),
-            _ => self.write_behind(0),
+        if let Some(journal) = &mut *lock(&self.journal) {
+            self.sync_journal(journal)?;
         }
+        self.write_behind(0)
     }
 
     fn retire_journal(&self) -> io::Result<()> {

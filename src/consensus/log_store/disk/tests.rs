@@ -174,6 +174,17 @@ fn a_tick_hands_unsynced_changes_to_sled() {
 }
 
 #[test]
+fn the_write_after_a_tick_still_goes_to_the_journal() {
+    let (dir, disk) = with_journal();
+    disk.put(b"committed", b"1").unwrap();
+    disk.tick().unwrap();
+    disk.put(b"entry", b"a rare write").unwrap();
+    disk.sync().unwrap();
+    let journal = fs::read(dir.path().join(journal::NAME)).unwrap();
+    assert!(journal.windows(12).any(|found| found == b"a rare write"));
+}
+
+#[test]
 fn a_missing_or_short_journal_is_damage() {
     let (dir, disk) = with_journal();
     drop(disk);

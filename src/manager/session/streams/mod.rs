@@ -25,6 +25,7 @@ mod links;
 mod managers;
 mod measure;
 pub(super) mod proxy;
+mod put_save;
 mod room;
 mod saves;
 mod slot;

@@ -374,24 +374,36 @@ fn frames_of_the_hub_stay_as_they_were_written() {
                     version: 6,
                 },
             ),
-            (
-                "put-save",
-                RunnerCall::PutSave(crate::model::save::SaveHeader {
-                    placement: PlacementId(3),
-                    epoch: 4,
-                    link: crate::model::save::SaveLink {
-                        save: crate::model::digest::of(&b"a"[..]).unwrap(),
-                        after: Some(6),
-                        is_full: false,
-                        is_last: true,
-                        is_blank: false,
-                    },
-                    batched: Some(7),
-                    missed: 10,
-                }),
-            ),
+            ("put-save", RunnerCall::PutSave(inline_header().save)),
+            ("put-inline-save", RunnerCall::PutInlineSave(inline_header())),
         ],
     );
+}
+
+fn inline_header() -> crate::model::save::InlineHeader {
+    use crate::model::save::{InlineHeader, SaveAge, SaveHeader, SaveLink};
+    let link = SaveLink {
+        save: crate::model::digest::of(&b"a"[..]).unwrap(),
+        after: Some(6),
+        is_full: false,
+        is_last: true,
+        is_blank: false,
+    };
+    InlineHeader {
+        save: SaveHeader {
+            placement: PlacementId(3),
+            epoch: 4,
+            link,
+            batched: Some(7),
+            missed: 10,
+        },
+        compressed_bytes: 5,
+        age: SaveAge {
+            content: std::time::Duration::from_millis(1),
+            oldest_write: std::time::Duration::from_millis(2),
+        },
+        at: Some(Timestamp(9)),
+    }
 }
 
 fn commit() -> crate::model::hub::Commit {

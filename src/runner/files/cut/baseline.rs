@@ -34,6 +34,9 @@ use crate::{
     save_format::Entry,
 };
 
+/// Processes that keep running are inspected at least this often.
+const INSPECT_EVERY: Duration = Duration::from_secs(60);
+
 /// The results of one cut's inspections.
 pub(super) struct Findings {
     /// From before the first inspection.
@@ -179,6 +182,7 @@ impl Tracker {
             |(name, _)| matches!(scanner.draft.tree().get(name), Some(Entry::Directory { .. }));
         // A routine cut may not be true of one moment.
         let is_conclusive = self.urgency != Urgency::Routine
+            && !scanner.is_dirty()
             && !self.has_silent_files
             && self.rereads.is_empty()
             // The last scan may have found a file that had no name during the last inspection.
@@ -206,6 +210,20 @@ impl Tracker {
             directories: scanner.watch.directories(),
         };
         (baseline.writable.len() <= MAX_NAMES).then(|| Arc::new(baseline))
+    }
+
+    /// Whether processes that have run need no inspection, because the latest save still has all of their writes.
+    pub(super) fn is_known_unchanged(&self) -> bool {
+        // The lookout ignores logs, which may be written through a mapping.
+        let is_log = |inode: &u64| {
+            self.scanner
+                .names_of(*inode)
+                .iter()
+                .any(|path| self.scanner.scope.is_log(path))
+        };
+        self.findings.began.at.elapsed() < INSPECT_EVERY
+            && !self.usage.mapped.keys().any(is_log)
+            && self.lookout.is_saved()
     }
 
     /// Lets output rely on the last cut, which the latest save must equal.

@@ -124,7 +124,7 @@ impl Survey {
 }
 
 /// The end of a path. A replica's whole reason has 512 characters.
-fn shortened(path: &Path) -> String {
+pub(super) fn shortened(path: &Path) -> String {
     let path = path.to_string_lossy();
     match path.char_indices().nth_back(40) {
         Some((at, _)) if at > 0 => format!("…{}", &path[at..]),

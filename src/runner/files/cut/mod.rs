@@ -3,6 +3,7 @@
 //! 1. Drain inotify, and read the dirty files.
 //! 2. Drain it again. Without a new event no write has completed since the first drain, so the files were all read in the same state.
 //!    A write that is still under way may be torn, as it may be in a crash.
+//!    New commits in a single SQLite write-ahead log may follow too, because any prefix of its commits is a valid state.
 //! 3. Otherwise read the newly dirty files, and repeat while that gets cheaper.
 //! 4. If the program is too busy for that, or can write without events, pause its processes and read those files once more.
 //!
@@ -169,12 +170,13 @@ impl Tracker {
         }
     }
 
-    /// Whether a cut may find anything. This does not block, and reads no file.
+    /// Whether a cut may find anything. This reads no file, and at most the stamps of those in use.
     pub(crate) fn is_due(&mut self, shims: &Shims) -> bool {
         let (now, events) = (Instant::now(), self.scanner.watch.pending());
         // Only a file can be written without an event, and its creation raises one. So `/proc` is not read for a replica without files.
         let has_run = !self.scanner.draft.is_bare() && !self.usage.is_current(&shims.all());
-        if !has_run {
+        let may_have_written = has_run && !self.is_known_unchanged();
+        if !may_have_written {
             self.inspected = now;
         }
         let is_busy = events.is_some_and(|(_, last)| last.elapsed() < QUIET)
@@ -184,7 +186,7 @@ impl Tracker {
         }
         let is_dirty = events.is_some() || self.scanner.is_dirty() || self.scanner.draft.has_changes();
         is_dirty
-            || has_run
+            || may_have_written
             || self.rewrites.is_waiting()
             || self.scanner.has_deferred_logs() && now >= self.logs_due
             || !self.scanner.watch.is_complete()
@@ -213,7 +215,12 @@ impl Tracker {
             )
         } else {
             let caches = self.scanner.scope.describe_caches(&self.scanner.caches);
-            caches.or_else(|| self.pauses.note())
+            let slow = self
+                .scanner
+                .slow_reads
+                .note()
+                .filter(|_| self.urgency != Urgency::Routine);
+            caches.or(slow).or_else(|| self.pauses.note())
         }
     }
 
@@ -282,7 +289,7 @@ impl Tracker {
         self.mark_audit_step();
         self.inspect(shims);
         self.mark_suspects();
-        self.drain();
+        let mut scanned = self.drain();
         if self.must_wait() {
             return Ok(Cut::Deferred);
         }
@@ -321,6 +328,10 @@ impl Tracker {
             if !self.scanner.is_dirty() && !needs_pause {
                 return Ok(Cut::Taken(at));
             }
+            let has_only_events = !self.has_silent_files && self.rereads.is_empty();
+            if !needs_pause && has_only_events && self.scanner.has_only_newer_commits() {
+                return Ok(Cut::Taken(scanned));
+            }
             if needs_pause
                 || self.has_silent_files
                 || scans == SCANS
@@ -329,6 +340,7 @@ impl Tracker {
                 break;
             }
             bytes = self.scan()?;
+            scanned = at;
         }
         if self.urgency == Urgency::HoldsOutput {
             return self.cut_paused(shims);

@@ -2,6 +2,7 @@
 //!
 //! [`schedule`] decides when to save, [`sender`] makes one attempt, and [`saver`] keeps the progress between attempts.
 
+mod clock;
 mod pending;
 mod retry;
 pub(crate) mod saver;

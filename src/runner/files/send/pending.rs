@@ -2,6 +2,8 @@
 
 use std::{io, path::Path, sync::Arc, time::Instant};
 
+use bytes::Bytes;
+
 use crate::{
     files::{
         cut::{Tracker, draft::Delta},
@@ -12,8 +14,11 @@ use crate::{
             scope::Scope,
         },
     },
-    model::{Blob, BlobId, digest, is_in_image, save::MAX_BATCHED_BYTES},
-    save_format::{Entry, Tree},
+    model::{
+        Blob, BlobId, digest, is_in_image,
+        save::{MAX_BATCHED_BYTES, MAX_INLINE_SEGMENT_BYTES, SaveAge},
+    },
+    save_format::{Entry, Tree, compress_segment},
 };
 
 /// A cut that the managers have not confirmed.
@@ -22,6 +27,8 @@ pub(super) struct Pending {
     /// The blobs of its segments, unless it is batched.
     pub chunks: Vec<Blob>,
     pub batched: Option<u32>,
+    /// Its only segment, compressed, if that may travel in a log entry.
+    pub inline: Option<Bytes>,
     pub save: Blob,
     pub taken: Instant,
     pub oldest_write: Instant,
@@ -30,7 +37,8 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) fn take(tracker: &mut Tracker, taken: Instant) -> io::Result<Self> {
+    /// `is_urgent` says that output is waiting for it. Other deltas share blobs, which keeps them out of the log.
+    pub(super) fn take(tracker: &mut Tracker, taken: Instant, is_urgent: bool) -> io::Result<Self> {
         let (scope, draft) = (&tracker.scanner.scope, &mut tracker.scanner.draft);
         // A start from an empty save creates the same entries again, so a replica that has written nothing needs no blob.
         let is_untouched = draft
@@ -51,8 +59,13 @@ impl Pending {
                 && tracker.scanner.draft.tree().entries().all(|(path, entry)| {
                     matches!(entry, Entry::Directory { .. }) || index::is_saved_at(path)
                 });
+        let inline = match batched {
+            Some(..=MAX_INLINE_SEGMENT_BYTES) if is_urgent => compress_segment(&delta.segment(0)?),
+            _ => None,
+        };
         Ok(Self {
             is_blank,
+            inline,
             chunks: (0..count)
                 .map(|at| digest::of(&delta.segment(at)?[..]))
                 .collect::<io::Result<_>>()?,
@@ -66,6 +79,13 @@ impl Pending {
             oldest_write: tracker.unsaved_since().unwrap_or(taken),
             missed: tracker.scanner.missed,
         })
+    }
+
+    pub(super) fn age(&self) -> SaveAge {
+        SaveAge {
+            content: self.taken.elapsed(),
+            oldest_write: self.oldest_write.elapsed(),
+        }
     }
 }
 

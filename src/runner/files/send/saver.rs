@@ -12,7 +12,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-use super::pending::Pending;
+use super::{clock::ManagerClock, pending::Pending};
 use crate::{
     agents::context::RunnerServices,
     files::{
@@ -46,6 +46,7 @@ pub(crate) struct Saver {
     /// The directory's parent, and the changes since `base`.
     pub(super) tracked: Option<(PathBuf, Tracker)>,
     pub(super) pending: Option<Pending>,
+    pub(super) clock: ManagerClock,
     rests_until: Option<Instant>,
     /// Whether it saves with the settings of the next spec, instead of the placement's own.
     is_carried: bool,
@@ -203,7 +204,8 @@ impl Saver {
         let (began, cut) = (Instant::now(), tracker.cut(attempt.shims.as_ref(), is_forced));
         self.rests_until = Some(Instant::now() + MAX_REST.min(began.elapsed() * 2));
         if let Ok(Cut::Taken(taken)) = cut {
-            let pending = Pending::take(tracker, taken).inspect_err(|_| tracker.scanner.discard());
+            let is_urgent = attempt.is_awaited && attempt.shims.is_some();
+            let pending = Pending::take(tracker, taken, is_urgent).inspect_err(|_| tracker.scanner.discard());
             self.pending = Some(pending.map_err(unreadable)?);
         }
         // The save after an exit has every write, and a deadline to meet. But a volume is used again without being restored.
@@ -220,6 +222,10 @@ impl Saver {
         };
         let flush = mem::take(&mut tracker.scanner.flush);
         let flushed = (attempt.should_flush || tracker.scanner.scope.has_volumes()).then(|| flush.run());
+        if flushed.is_none() && !attempt.marker.synced {
+            // The marker already makes no claim about the disk.
+            return;
+        }
         let save = self.pending.as_ref().map(|pending| pending.save.id);
         // A marker that lacks the save only makes the replica start from that save after a reboot.
         let _ = attempt

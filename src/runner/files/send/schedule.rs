@@ -73,11 +73,10 @@ impl Schedule {
                     Instant::now()
                 }
             };
+            let pass = barrier.begin_pass();
             was_quiet = self.saver.lock().await.unsaved_since().is_none();
-            if !self
-                .is_save_due(&order, &shims, began.saturating_duration_since(saved))
-                .await
-            {
+            let since_last = began.saturating_duration_since(saved);
+            if !self.is_save_due(&order, &shims, since_last).await && !pass.must_catch_up {
                 continue;
             }
             let mut saving = pin!(self.save(&order, Some(&shims)));
@@ -96,7 +95,10 @@ impl Schedule {
                 // The next event may be the close that the cut waits for.
                 Ok(false) => was_quiet = self.saver.lock().await.awaits_close(),
                 Err(failure) if failure.is_temporary => {}
-                Err(_) => sleep(retry.pause_after(began.elapsed())).await,
+                Err(_) => {
+                    drop(pass);
+                    sleep(retry.pause_after(began.elapsed())).await;
+                }
             }
         }
     }
@@ -282,7 +284,14 @@ impl Schedule {
             spec: order.spec.clone(),
             should_flush: self.status.keeps_through_reboots(),
         };
-        let (began, is_saved) = (Instant::now(), self.sender.save_changes(saver, attempt).await?);
+        let began = Instant::now();
+        // A runner that dies before it has updated its marker finds the save at the managers, so output need not wait for that.
+        let release = || {
+            if !is_last {
+                barrier.record_save(began, false);
+            }
+        };
+        let is_saved = self.sender.save_changes(saver, attempt, &release).await?;
         if is_saved {
             barrier.record_save(began, is_last);
         }

@@ -19,7 +19,7 @@ use crate::{
     },
     model::{
         CallResponse, RunnerCall, error_chain,
-        save::{SaveAge, SaveHeader, SaveLink},
+        save::{SaveHeader, SaveLink},
     },
     save_format::Tree,
 };
@@ -66,9 +66,16 @@ impl Sender {
     }
 
     /// Saves the changes of an open directory. Returns false if the cut was deferred.
-    pub(crate) async fn save_changes(&self, mut saver: Locked, attempt: Attempt) -> Result<bool, SaveError> {
+    ///
+    /// `on_commit` is called as soon as the managers have a new cut, before this runner has recorded that.
+    pub(crate) async fn save_changes(
+        &self,
+        mut saver: Locked,
+        attempt: Attempt,
+        on_commit: &(dyn Fn() + Sync),
+    ) -> Result<bool, SaveError> {
         if saver.pending.is_some() {
-            saver = self.send_pending(saver, attempt.clone(), false).await?;
+            saver = self.send_pending(saver, attempt.clone(), false, &|| {}).await?;
         }
         if saver
             .tracked
@@ -94,7 +101,10 @@ impl Sender {
         });
         let (cut, is_last) = (cut.map_err(SaveError::permanent)?, attempt.shims.is_none());
         let lock = OwnedMutexGuard::mutex(&saver).clone();
-        let sent = self.send_pending(saver, attempt.clone(), is_last).await.map(drop);
+        let sent = self
+            .send_pending(saver, attempt.clone(), is_last, on_commit)
+            .await
+            .map(drop);
         if is_last && sent.is_err() {
             // The disk may have the only copy.
             with_lock(lock.lock_owned().await, move |saver| saver.flush(&attempt)).await;
@@ -128,15 +138,13 @@ impl Sender {
         mut saver: Locked,
         attempt: Attempt,
         is_last: bool,
+        on_commit: &(dyn Fn() + Sync),
     ) -> Result<Locked, SaveError> {
         let Some(pending) = &saver.pending else {
             return Ok(saver);
         };
         let (after, is_full) = (saver.base.0.map(|latest| latest.version), !saver.base.1);
-        let age = || SaveAge {
-            content: pending.taken.elapsed(),
-            oldest_write: pending.oldest_write.elapsed(),
-        };
+        let taken = pending.taken;
         let header = SaveHeader {
             placement: self.assignment.id,
             epoch: attempt.marker.epoch,
@@ -150,17 +158,12 @@ impl Sender {
             batched: pending.batched,
             missed: pending.missed,
         };
-        match upload::send(
-            &self.assignment.context.facilities,
-            &pending.delta,
-            &pending.chunks,
-            header,
-            age,
-        )
-        .await
-        {
+        let services = &self.assignment.context.facilities;
+        match upload::send(services, pending, header, saver.clock.estimate(taken)).await {
             Ok(CallResponse::Saved(saved)) => {
                 self.status.set_latest(Some(saved));
+                saver.clock.record(taken, saved.at);
+                on_commit();
                 Ok(
                     with_lock(saver, move |saver| saver.confirm(saved, &attempt, is_last))
                         .await

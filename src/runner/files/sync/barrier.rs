@@ -1,7 +1,10 @@
 //! Lets tasks wait until a process's earlier writes are saved, and wakes the loop that saves them.
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,6 +18,9 @@ use crate::connection::reason::not_saved;
 
 /// The longest wait for a save. An election and a new session fit in.
 const HOLD: Duration = Duration::from_secs(20);
+
+/// The longest wait of a task that only lets the saves catch up.
+const CATCH_UP: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Progress {
@@ -47,8 +53,26 @@ impl Progress {
 pub(crate) struct Barrier {
     progress: watch::Sender<Progress>,
     wake: Notify,
+    /// When the last finished [`Pass`] began.
+    passed: watch::Sender<Option<Instant>>,
+    /// Whether a task has asked the next pass to catch up.
+    is_behind: AtomicBool,
     /// The failure in the replica's status.
     unsaved: watch::Sender<Option<String>>,
+}
+
+/// One round of the loop that saves, which may or may not end in a save.
+pub(crate) struct Pass<'a> {
+    barrier: &'a Barrier,
+    began: Instant,
+    /// Whether it should attempt a save, although none may be due yet.
+    pub must_catch_up: bool,
+}
+
+impl Drop for Pass<'_> {
+    fn drop(&mut self) {
+        self.barrier.passed.send_replace(Some(self.began));
+    }
 }
 
 impl Barrier {
@@ -56,6 +80,8 @@ impl Barrier {
         Arc::new(Self {
             progress: watch::Sender::default(),
             wake: Notify::new(),
+            passed: watch::Sender::default(),
+            is_behind: AtomicBool::new(false),
             unsaved,
         })
     }
@@ -87,6 +113,26 @@ impl Barrier {
             });
             Err(not_saved(&why))
         })
+    }
+
+    /// Waits until the writes before `since` have had a chance to be saved. Unlike [`Self::wait`], this lets a cut be deferred, so a file that
+    /// is being rewritten is left alone.
+    pub(crate) async fn catch_up(self: Arc<Self>, since: Instant) {
+        if self.progress.borrow().ended.is_some() {
+            return;
+        }
+        let mut passed = self.passed.subscribe();
+        self.is_behind.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+        let _ = timeout(CATCH_UP, passed.wait_for(|began| *began > Some(since))).await;
+    }
+
+    pub(crate) fn begin_pass(&self) -> Pass<'_> {
+        Pass {
+            barrier: self,
+            began: Instant::now(),
+            must_catch_up: self.is_behind.swap(false, Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn set_witness(&self, witness: Option<Weak<dyn Witness>>) {

@@ -23,7 +23,7 @@ use tokio::{
 };
 use tokio_util::io::poll_read_buf;
 
-use super::{Barrier, exchange::Exchange};
+use super::{Barrier, exchange::Exchange, upload::Upload};
 
 /// The first size limit of a batch, and the steps in which its buffer grows.
 const BATCH_BYTES: usize = 128 << 10;
@@ -55,6 +55,7 @@ pub(crate) struct Held<S> {
     has_read_end: bool,
     growth: Vec<SemaphorePermit<'static>>,
     exchange: Exchange,
+    upload: Upload,
 }
 
 impl<S> Held<S> {
@@ -69,6 +70,7 @@ impl<S> Held<S> {
             has_read_end: false,
             growth: Vec::new(),
             exchange: Exchange::default(),
+            upload: Upload::default(),
         }
     }
 
@@ -90,6 +92,7 @@ impl<S> Held<S> {
         self.released = batch.bytes.freeze();
         self.end = batch.end;
         self.exchange.record_output(is_saved);
+        self.upload.record_output();
     }
 
     /// Whether a batch may pass although its save has failed. It is then marked.
@@ -169,14 +172,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Held<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        ready!(this.upload.poll_ready(&this.barrier, context));
         let sent = Instant::now();
-        let written = ready!(Pin::new(&mut self.connection).poll_write(context, bytes))?;
-        self.exchange.record_input(&bytes[..written], sent);
+        let written = ready!(Pin::new(&mut this.connection).poll_write(context, bytes))?;
+        this.exchange.record_input(&bytes[..written], sent);
+        this.upload.record_input(written);
         Poll::Ready(Ok(written))
     }
 

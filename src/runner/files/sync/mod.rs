@@ -21,6 +21,7 @@
 mod barrier;
 mod exchange;
 mod held;
+mod upload;
 
 use std::sync::Arc;
 

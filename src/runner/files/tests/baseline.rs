@@ -168,3 +168,20 @@ fn a_log_is_saved_later_and_holds_no_output() {
     replica.save_last();
     assert_eq!(saved(&mut replica, log), 7);
 }
+
+#[test]
+fn a_process_that_runs_and_writes_nothing_is_not_inspected_again() {
+    let mut replica = Replica::new();
+    replica.tracker.urgency = Urgency::MayReleaseOutput;
+    fs::write(replica.path("data"), "....").unwrap();
+    let mut program = replica.run(INTERPRETER);
+    program.ask("pass");
+    if settle(&mut replica) {
+        program.ask("pass");
+        assert!(!replica.tracker.is_due(&replica.shims));
+    } else {
+        assert!(!trusts_stamps(&replica));
+    }
+    program.ask("fd = os.open('data', os.O_RDWR); m = mmap.mmap(fd, 0); m[0] = 65");
+    assert!(replica.tracker.is_due(&replica.shims));
+}

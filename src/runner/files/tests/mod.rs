@@ -10,6 +10,7 @@ mod property;
 mod rewrites;
 mod room;
 mod unseen_writes;
+mod wal;
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,7 @@
 //! Checkpoints: who may write one, and which are kept.
 
 mod history;
+mod inline;
 mod saves;
 
 use serde_json::{Value, json};

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-fn running() -> StateFixture {
+pub(super) fn running() -> StateFixture {
     let mut bench = StateFixture::with_room(2).at_version(4);
     for agent in [1, 2] {
         bench.running_in(
@@ -45,7 +45,7 @@ fn batch(n: u8) -> Stored {
 }
 
 /// The next save of an agent, with 100 bytes of batch `n`.
-fn next(bench: &StateFixture, agent: u64, n: u8) -> NewSave {
+pub(super) fn next(bench: &StateFixture, agent: u64, n: u8) -> NewSave {
     let after = bench.state.checkpoint(replica(agent)).map(|one| one.version);
     NewSave {
         replica: replica(agent),
@@ -82,13 +82,13 @@ fn put(bench: &mut StateFixture, batch: Stored, saves: &[NewSave]) -> bool {
         .is_some_and(|one| one.version == bench.state.revision())
 }
 
-fn save(bench: &mut StateFixture, n: u8) -> Revision {
+pub(super) fn save(bench: &mut StateFixture, n: u8) -> Revision {
     let saves = [next(bench, 1, n)];
     assert!(put(bench, batch(n), &saves));
     bench.state.revision()
 }
 
-fn folding(agent: u64, through: Revision, into: u8) -> Command {
+pub(super) fn folding(agent: u64, through: Revision, into: u8) -> Command {
     SaveCommand::Fold {
         replica: replica(agent),
         through,
@@ -98,11 +98,11 @@ fn folding(agent: u64, through: Revision, into: u8) -> Command {
     .into()
 }
 
-fn named(bench: &StateFixture) -> Vec<u8> {
+pub(super) fn named(bench: &StateFixture) -> Vec<u8> {
     bench.state.blobs().map(|blob| blob.id.0[0]).collect()
 }
 
-fn restart(bench: &mut StateFixture) {
+pub(super) fn restart(bench: &mut StateFixture) {
     bench.apply(changing(1, AgentEdit::Restart)).unwrap();
     bench.runners_report();
 }

@@ -6,7 +6,10 @@
 mod directory;
 mod fingerprints;
 mod logs;
+mod marks;
 mod regular;
+mod slow;
+mod wal;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -23,7 +26,7 @@ use rustix::{
     io::Errno,
 };
 
-use self::{fingerprints::Fingerprints, logs::Logs};
+use self::{fingerprints::Fingerprints, logs::Logs, slow::SlowReads, wal::Wal};
 use super::{draft::Draft, limits::Survey};
 use crate::{
     archive::{MAX_ATTRIBUTE_BYTES, MAX_PATH_BYTES},
@@ -101,6 +104,7 @@ pub(crate) struct Scanner {
     pub cleanable: BTreeMap<u64, Mapping>,
     /// The files that were read since this was last emptied.
     pub recently_read: BTreeSet<u64>,
+    pub slow_reads: SlowReads,
     /// The size of the tree at the start of the current scan, until that has made a survey.
     unsurveyed: Option<Totals>,
     /// The modification times of directories that differ from the draft's. They start no save, and join the next one.
@@ -109,6 +113,9 @@ pub(crate) struct Scanner {
     logs: Logs,
     seen: HashMap<Arc<Path>, Seen>,
     fingerprints: HashMap<Arc<Path>, Fingerprints>,
+    wals: HashMap<Arc<Path>, Wal>,
+    /// The file whose content was read last.
+    last_read: Option<Arc<Path>>,
     /// The names of each inode in `seen`.
     names: BTreeSet<(u64, Arc<Path>)>,
     /// The number of the current scan, and the bytes that it has read.
@@ -132,12 +139,15 @@ impl Scanner {
             tick: None,
             cleanable: BTreeMap::new(),
             recently_read: BTreeSet::new(),
+            slow_reads: SlowReads::default(),
             unsurveyed: None,
             times: BTreeMap::new(),
             dirty: BTreeMap::new(),
             logs: Logs::default(),
             seen: HashMap::new(),
             fingerprints: HashMap::new(),
+            wals: HashMap::new(),
+            last_read: None,
             names: BTreeSet::new(),
             scan: 0,
             bytes_read: 0,
@@ -149,72 +159,6 @@ impl Scanner {
     pub(crate) fn roots(&self) -> Vec<&Path> {
         let places = self.scope.places().map(|(_, path)| path);
         places.chain([&*self.root]).collect()
-    }
-
-    pub(crate) fn mark(&mut self, path: Arc<Path>, check: Check) {
-        if !self.defer_log(&path, check) {
-            check.raise(self.dirty.entry(path).or_insert(check));
-        }
-    }
-
-    pub(crate) fn mark_all(&mut self, check: Check) {
-        self.mark(Path::new("").into(), check);
-    }
-
-    /// Marks all names of a file, and returns whether the draft has any.
-    pub(crate) fn mark_inode(&mut self, inode: u64, check: Check) -> bool {
-        let names = self.names_of(inode);
-        names.iter().for_each(|path| self.mark(path.clone(), check));
-        !names.is_empty()
-    }
-
-    /// Marks a file if its stamp has changed since it was read, and returns whether it has.
-    pub(crate) fn mark_if_changed(&mut self, inode: u64) -> bool {
-        let mut has_changed = false;
-        for path in self.names_of(inode) {
-            if self.stamp_of(&path) != self.seen.get(&path).map(|seen| seen.stamp) {
-                self.mark(path, Check::Content);
-                has_changed = true;
-            }
-        }
-        has_changed
-    }
-
-    /// The current stamp of an entry.
-    pub(crate) fn stamp_of(&self, path: &Path) -> Option<Stamp> {
-        Some(Stamp::of(&self.stat_of(path)?.1))
-    }
-
-    fn stat_of(&self, path: &Path) -> Option<(FileType, Stat)> {
-        let root = nofollow::open_root(&self.root).ok()?;
-        let parent = self.scope.open_parent(&root, path).ok()??;
-        nofollow::stat(&parent, path.file_name()?).ok()?
-    }
-
-    /// Whether a mapped file's stamp shows every write since it was read.
-    pub(crate) fn is_clean(&self, inode: u64) -> bool {
-        let mut names = self.names_of(inode).into_iter();
-        names.all(|path| self.seen.get(&path).is_some_and(|seen| seen.is_clean))
-    }
-
-    pub(crate) fn names_of(&self, inode: u64) -> Vec<Arc<Path>> {
-        let from = self.names.range((inode, Arc::from(Path::new("")))..);
-        from.take_while(|(one, _)| *one == inode)
-            .map(|(_, path)| path.clone())
-            .collect()
-    }
-
-    pub(crate) fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty()
-    }
-
-    /// The last known size of the dirty files.
-    pub(crate) fn dirty_bytes(&self) -> u64 {
-        self.dirty
-            .keys()
-            .filter_map(|path| self.draft.tree().get(path))
-            .map(Entry::size)
-            .sum()
     }
 
     /// Drops the draft's changes, so that the next scan reads them again.
@@ -431,15 +375,10 @@ impl Scanner {
         if let Some(Seen { stamp, .. }) = self.seen.remove(path) {
             self.names.remove(&(stamp.inode, path.clone()));
             self.fingerprints.remove(path);
+            self.wals.remove(path);
+            self.slow_reads.forget(path);
             // It may have been written through this name before the name was removed.
             self.mark_other_names(stamp.inode, Check::Stamp);
-        }
-    }
-
-    /// Marks the names of a file once in a scan, however many they are.
-    fn mark_other_names(&mut self, inode: u64, check: Check) {
-        if self.linked.insert((inode, check)) {
-            self.mark_inode(inode, check);
         }
     }
 }

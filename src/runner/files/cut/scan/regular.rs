@@ -1,17 +1,24 @@
 //! Brings one regular file of a draft up to date.
 
-use std::{ffi::OsStr, fs::File, os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
+use std::{
+    ffi::OsStr,
+    fs::File,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use rustix::fs::{FileType, Stat};
 
-use super::{ScanError, Scanner, Seen, failed, fingerprints, refused};
+use super::{ScanError, Scanner, Seen, failed, fingerprints, refused, wal::Wal};
 use crate::{
     archive::PERMISSION_BITS,
     files::{
         changes::{Check, file_system::may_be_in_memory, usage::Mapping},
         cut::spool::Origin,
         disk::{
-            blocks::read_blocks,
+            blocks::reread_blocks,
             metadata,
             nofollow::{self, Stamp},
         },
@@ -159,6 +166,13 @@ impl Scanner {
         let is_reread = before.is_some() && check != Check::Audit && stamp.size >= fingerprints::MIN_BYTES;
         let known = self.fingerprints.remove(path);
         let mut known = is_reread.then(|| known.unwrap_or_default());
+        let wal = self.wals.remove(path).filter(|_| check != Check::Audit);
+        let may_be_wal = before.is_some() && name.as_bytes().ends_with(b"-wal");
+        let (wal, changed) = may_be_wal
+            .then(|| Wal::follow(&file, stamp, wal))
+            .flatten()
+            .unzip();
+        let changed = changed.unwrap_or(0..stamp.size);
         let add = |block: &[u8], position| {
             let origin = Origin {
                 file: &file,
@@ -172,8 +186,15 @@ impl Scanner {
                 None => add(),
             }
         };
-        let (blocks, size) = read_blocks(&file, &stat, add).map_err(failed(path))?;
-        self.bytes_read += size;
+        let (blocks, size) = reread_blocks(&file, &stat, &old, changed.clone(), add).map_err(failed(path))?;
+        let bytes_read = changed.end.min(size).saturating_sub(changed.start);
+        self.bytes_read += bytes_read;
+        self.last_read = Some(path.clone());
+        if changed.start > 0 {
+            self.slow_reads.record_tail(path);
+        } else if is_reread && !may_be_wal && blocks != old && !self.scope.is_log(path) {
+            self.slow_reads.record(path, &file, bytes_read, [&old, &blocks]);
+        }
 
         let has_same_stamp = before.is_some_and(|before| before.stamp == stamp);
         let inode = if stat.st_nlink > 1 { stamp.inode } else { 0 };
@@ -196,8 +217,13 @@ impl Scanner {
         if check == Check::Audit && has_same_stamp && blocks != old {
             self.missed += u32::from(rustix::fs::fstat(&file).is_ok_and(|now| Stamp::of(&now) == stamp));
         }
+        // Nothing may fail after the file has been remembered, or the next scan would skip what the draft lacks.
+        let attributes = self.attributes_of(&file, path)?;
         self.remember(path, seen);
         self.fingerprints.extend(known.map(|known| (path.clone(), known)));
+        // A log that has shrunk during the read is read in full again.
+        let wal = wal.filter(|_| size == stamp.size);
+        self.wals.extend(wal.map(|wal| (path.clone(), wal)));
         let modified = metadata::modified(&stat);
         Ok(Some(Entry::File(save_format::File {
             mode: stat.st_mode & PERMISSION_BITS,
@@ -209,7 +235,7 @@ impl Scanner {
                 seconds: 0,
                 nanos: modified.subsec_nanos(),
                 inode,
-                attributes: self.attributes_of(&file, path)?,
+                attributes,
             },
         })))
     }
