@@ -117,7 +117,7 @@ async fn a_small_write_needs_no_blob_and_reaches_a_follower_in_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_is_restored_to_a_save_that_is_still_in_the_state() {
-    let mut scene = Scene::new(Cluster::of(1)).await;
+    let mut scene = Scene::new(Cluster::of(3)).await;
     for _ in 0..3 {
         scene.write_until_delivered(0).await;
     }
@@ -138,7 +138,7 @@ async fn a_replica_is_restored_to_a_save_that_is_still_in_the_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_upload_is_saved_before_it_has_ended() {
-    let mut stage = Stage::without_docker(Cluster::of(1)).await;
+    let mut stage = Stage::without_docker(Cluster::of(3)).await;
     stage.add_process("a").await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let app = json!({
