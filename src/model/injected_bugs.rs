@@ -96,7 +96,7 @@ bugs! {
         "the last commit in an SQLite write-ahead log is not read again: a save misses the commit that overwrites it",
         shown by "a database with several writers" under "the death of a writer";
     FilesBehindWal "files-behind-wal":
-        "a cut beside new commits ignores changes of other files too: a saved row lacks the file that was written before it",
+        "a cut of new commits ignores the times of other open files: a saved row lacks a write through a mapping that came before it",
         shown by "files" under "the death of a machine";
     InlineDeltaNotInSnapshot "inline-delta-not-in-snapshot":
         "a snapshot lacks the deltas that travelled in the log: a manager that starts from it cannot serve their saves",

@@ -7,10 +7,14 @@
 //! - It goes through a mapping or a ring, and changes the file's time. The cut has made sure that no mapped page was left writable.
 //!   Such a write needs a descriptor, so either the cut has found the file open or mapped, or inotify has reported its `open`.
 //!
+//! An SQLite write-ahead log is never mapped, so its events are enough.
+//!
 //! In any doubt the answer is no, and the output waits for a cut.
 
 use std::{
     collections::BTreeSet,
+    ffi::OsString,
+    os::unix::ffi::{OsStrExt, OsStringExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -61,11 +65,15 @@ impl Findings {
 }
 
 /// A cut, and what must be checked to know that the directory has not changed since.
+#[derive(Clone)]
 pub(super) struct Baseline {
     began: Tick,
     /// The cut has all events that were read before this.
     taken: Instant,
     writable: Vec<PathBuf>,
+    pub wals: Vec<Arc<Path>>,
+    /// The files whose times say nothing: those logs, and their indexes, which are not saved.
+    unstamped: BTreeSet<PathBuf>,
     directories: Directories,
 }
 
@@ -89,6 +97,13 @@ fn path_of(directories: &Directories, (dir, name): &Name) -> Option<PathBuf> {
     Some(directories.get(dir)?.join(name))
 }
 
+/// The path of the index that belongs to an SQLite write-ahead log.
+fn index_of(wal: &Path) -> PathBuf {
+    let path = wal.as_os_str().as_bytes();
+    let database = path.strip_suffix(b"-wal").unwrap_or(path);
+    OsString::from_vec([database, b"-shm"].concat()).into()
+}
+
 impl Lookout {
     pub(super) fn new(scanner: &Scanner, file_systems: FileSystems) -> Self {
         Self {
@@ -101,12 +116,20 @@ impl Lookout {
         }
     }
 
-    /// Whether an event shows a change that output has to wait for.
-    fn has_change(&self, recent: &Recent, directories: &Directories, since: Instant) -> bool {
+    /// Whether an event shows a change that output has to wait for, other than a write to `except`.
+    fn has_change(
+        &self,
+        recent: &Recent,
+        directories: &Directories,
+        since: Instant,
+        except: Option<&Path>,
+    ) -> bool {
         let is_change = |(name, activity): (&Name, &Activity)| {
             let is_replaced = activity.is_replaced_since(since);
-            let is_harmless =
-                |path: PathBuf| self.scope.ignores(&path) || !is_replaced && self.scope.is_log(&path);
+            let is_harmless = |path: PathBuf| {
+                self.scope.ignores(&path)
+                    || !is_replaced && (except == Some(&path) || self.scope.is_log(&path))
+            };
             (is_replaced || activity.is_written_since(since))
                 && !path_of(directories, name).is_some_and(is_harmless)
         };
@@ -114,10 +137,12 @@ impl Lookout {
     }
 
     /// The files that have been opened since a baseline, unless anything else has happened.
-    fn opened(&self, recent: &Recent, baseline: &Baseline) -> Option<Vec<PathBuf>> {
+    fn opened(&self, recent: &Recent, baseline: &Baseline, except: Option<&Path>) -> Option<Vec<PathBuf>> {
         let is_opened =
             |activity: &Activity| activity.is_opened_since(baseline.began.at) && !planted!(OpenMissed);
-        if is_opened(&recent.forgotten) || self.has_change(recent, &baseline.directories, baseline.taken) {
+        if is_opened(&recent.forgotten)
+            || self.has_change(recent, &baseline.directories, baseline.taken, except)
+        {
             return None;
         }
         let names = recent.names.iter().filter(|(_, activity)| is_opened(activity));
@@ -127,6 +152,18 @@ impl Lookout {
                 .filter_map(|(name, _)| path_of(&baseline.directories, name))
                 .collect(),
         )
+    }
+
+    /// Whether the files that could be written without an event have kept their times.
+    fn are_untouched(&self, baseline: &Baseline, opened: &[PathBuf]) -> bool {
+        let is_older = |file: &Path| self.is_older(file, &baseline.began);
+        baseline.writable.iter().all(|file| is_older(file))
+            && opened.iter().all(|path| {
+                self.scope.ignores(path)
+                    || self.scope.is_log(path)
+                    || baseline.unstamped.contains(path)
+                    || is_older(&self.scope.absolute(&self.root, path))
+            })
     }
 
     fn is_older(&self, file: &Path, than: &Tick) -> bool {
@@ -149,26 +186,20 @@ impl Witness for Lookout {
         let found = lock(&self.saved).as_ref().and_then(|baseline| {
             let opened = self
                 .observer
-                .with_recent(|recent| self.opened(recent, baseline))??;
+                .with_recent(|recent| self.opened(recent, baseline, None))??;
             Some((baseline.clone(), opened))
         });
         let Some((baseline, opened)) = found else {
             return false;
         };
-        let is_older = |file: &Path| self.is_older(file, &baseline.began);
-        baseline.writable.iter().all(|file| is_older(file))
-            && opened.iter().all(|path| {
-                self.scope.ignores(path)
-                    || self.scope.is_log(path)
-                    || is_older(&self.scope.absolute(&self.root, path))
-            })
+        self.are_untouched(&baseline, &opened)
     }
 
     fn is_unchanged_since(&self, since: Instant) -> bool {
         let watched = lock(&self.watched).clone();
         watched.is_some_and(|directories| {
             self.observer
-                .with_recent(|recent| self.has_change(recent, &directories, since))
+                .with_recent(|recent| self.has_change(recent, &directories, since, None))
                 == Some(false)
         })
     }
@@ -182,7 +213,6 @@ impl Tracker {
             |(name, _)| matches!(scanner.draft.tree().get(name), Some(Entry::Directory { .. }));
         // A routine cut may not be true of one moment.
         let is_conclusive = self.urgency != Urgency::Routine
-            && !scanner.is_dirty()
             && !self.has_silent_files
             && self.rereads.is_empty()
             // The last scan may have found a file that had no name during the last inspection.
@@ -200,16 +230,45 @@ impl Tracker {
             .writable
             .iter()
             .flat_map(|inode| scanner.names_of(*inode));
-        let names = names.filter(|path| !scanner.scope.is_log(path));
+        let unmapped = scanner
+            .wals()
+            .filter(|(_, inode)| !self.usage.mapped.contains_key(inode));
+        let wals = Vec::from_iter(unmapped.map(|(path, _)| path.clone()).take(MAX_NAMES));
+        let indexes = wals.iter().map(|wal| index_of(wal));
+        let unsaved = indexes.filter(|index| scanner.draft.tree().get(index).is_none());
+        let unstamped = BTreeSet::from_iter(unsaved.chain(wals.iter().map(|wal| wal.to_path_buf())));
+        let names = names.filter(|path| !scanner.scope.is_log(path) && !unstamped.contains(&**path));
         let baseline = Baseline {
             began: self.findings.began,
             taken: self.lookout.observer.with_recent(|recent| recent.taken)??,
             writable: names
                 .map(|path| scanner.scope.absolute(&scanner.root, &path))
                 .collect(),
+            wals,
+            unstamped,
             directories: scanner.watch.directories(),
         };
         (baseline.writable.len() <= MAX_NAMES).then(|| Arc::new(baseline))
+    }
+
+    /// The baseline of the latest save, unless the processes are due for an inspection.
+    pub(super) fn recent_baseline(&self) -> Option<Arc<Baseline>> {
+        let saved = lock(&self.lookout.saved).clone();
+        saved.filter(|baseline| baseline.began.at.elapsed() < INSPECT_EVERY)
+    }
+
+    /// The baseline after `wal` was read following the last drain, if nothing else has changed since `previous`.
+    pub(super) fn extend_baseline(&self, previous: &Baseline, wal: &Path) -> Option<Arc<Baseline>> {
+        let look = |recent: &mut Recent| self.lookout.opened(recent, previous, Some(wal)).zip(recent.taken);
+        let (opened, taken) = self.lookout.observer.with_recent(look)??;
+        let is_alone = self.lookout.are_untouched(previous, &opened) || planted!(FilesBehindWal);
+        // Later commits have events from after `taken`, so output still waits for those.
+        is_alone.then(|| {
+            Arc::new(Baseline {
+                taken,
+                ..previous.clone()
+            })
+        })
     }
 
     /// Whether processes that have run need no inspection, because the latest save still has all of their writes.
@@ -221,9 +280,7 @@ impl Tracker {
                 .iter()
                 .any(|path| self.scanner.scope.is_log(path))
         };
-        self.findings.began.at.elapsed() < INSPECT_EVERY
-            && !self.usage.mapped.keys().any(is_log)
-            && self.lookout.is_saved()
+        self.recent_baseline().is_some() && !self.usage.mapped.keys().any(is_log) && self.lookout.is_saved()
     }
 
     /// Lets output rely on the last cut, which the latest save must equal.

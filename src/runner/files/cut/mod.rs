@@ -3,16 +3,17 @@
 //! 1. Drain inotify, and read the dirty files.
 //! 2. Drain it again. Without a new event no write has completed since the first drain, so the files were all read in the same state.
 //!    A write that is still under way may be torn, as it may be in a crash.
-//!    New commits in a single SQLite write-ahead log may follow too, because any prefix of its commits is a valid state.
 //! 3. Otherwise read the newly dirty files, and repeat while that gets cheaper.
 //! 4. If the program is too busy for that, or can write without events, pause its processes and read those files once more.
 //!
 //! [`inspect`] finds the writes that raise no event, and [`rewrites`] delays a cut while a file is half written. After a cut,
-//! [`baseline`] can usually tell without another one that nothing has changed.
+//! [`baseline`] can usually tell without another one that nothing has changed, and [`commits`] takes a cheaper one if only an SQLite
+//! write-ahead log has.
 //!
 //! Everything here blocks.
 
 mod baseline;
+mod commits;
 pub(crate) mod draft;
 pub(crate) mod freeze;
 mod inspect;
@@ -262,7 +263,7 @@ impl Tracker {
         }
         if matches!(cut, Ok(Cut::Taken(_) | Cut::Unchanged)) {
             self.rewrites.finish(&self.usage);
-            self.baseline = self.take_baseline();
+            self.baseline = self.baseline.take().or_else(|| self.take_baseline());
         }
         if matches!(cut, Ok(Cut::Unchanged)) {
             self.publish_baseline();
@@ -281,6 +282,11 @@ impl Tracker {
     }
 
     fn try_cut(&mut self, shims: Option<&Shims>, is_forced: bool) -> Result<Cut, ScanError> {
+        if shims.is_some()
+            && let Some(at) = self.cut_commits()?
+        {
+            return Ok(Cut::Taken(at));
+        }
         let silent_since = self.inspected;
         self.findings = Findings::new(&self.scanner);
         let began = Instant::now();
@@ -289,7 +295,7 @@ impl Tracker {
         self.mark_audit_step();
         self.inspect(shims);
         self.mark_suspects();
-        let mut scanned = self.drain();
+        self.drain();
         if self.must_wait() {
             return Ok(Cut::Deferred);
         }
@@ -328,10 +334,6 @@ impl Tracker {
             if !self.scanner.is_dirty() && !needs_pause {
                 return Ok(Cut::Taken(at));
             }
-            let has_only_events = !self.has_silent_files && self.rereads.is_empty();
-            if !needs_pause && has_only_events && self.scanner.has_only_newer_commits() {
-                return Ok(Cut::Taken(scanned));
-            }
             if needs_pause
                 || self.has_silent_files
                 || scans == SCANS
@@ -340,7 +342,6 @@ impl Tracker {
                 break;
             }
             bytes = self.scan()?;
-            scanned = at;
         }
         if self.urgency == Urgency::HoldsOutput {
             return self.cut_paused(shims);

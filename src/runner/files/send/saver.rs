@@ -47,6 +47,8 @@ pub(crate) struct Saver {
     pub(super) tracked: Option<(PathBuf, Tracker)>,
     pub(super) pending: Option<Pending>,
     pub(super) clock: ManagerClock,
+    /// The directory's parent and its marker, with the time at which they were read.
+    pub(super) located: Option<(Instant, PathBuf, Marker)>,
     rests_until: Option<Instant>,
     /// Whether it saves with the settings of the next spec, instead of the placement's own.
     is_carried: bool,
@@ -120,6 +122,7 @@ impl Saver {
     /// Prepares for the next process in the same directory.
     pub(crate) fn reuse(&mut self, is_same_epoch: bool) {
         self.opened = None;
+        self.located = None;
         if !is_same_epoch {
             (self.tracked, self.pending) = (None, None);
         }

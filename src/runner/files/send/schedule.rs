@@ -1,6 +1,6 @@
 //! Decides when the state directory of a placement is saved: as it changes, and after each exit. Reports saves that fail or lag.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use tokio::{
     sync::Mutex,
@@ -253,8 +253,22 @@ impl Schedule {
         }
     }
 
-    async fn try_save(&self, order: &DesiredPlacement, shims: Option<Shims>) -> Result<bool, SaveError> {
-        let mut saver = self.saver.clone().lock_owned().await;
+    /// Returns the directory's parent and its marker, unless there is nothing to save.
+    async fn locate(
+        &self,
+        saver: &mut Saver,
+        order: &DesiredPlacement,
+        is_running: bool,
+    ) -> Result<Option<(PathBuf, Marker)>, SaveError> {
+        // Nothing takes the directory of a running process over, and its first save has cleared `inherited`.
+        if let Some((at, parent, marker)) = &saver.located
+            && is_running
+            && marker.epoch == order.epoch
+            && !marker.inherited
+            && at.elapsed() < TICK
+        {
+            return Ok(Some((parent.clone(), marker.clone())));
+        }
         let store = self.assignment.context.facilities.state.clone();
         let home = self.assignment.home();
         let replica = self.assignment.replica;
@@ -266,9 +280,15 @@ impl Schedule {
         let marker =
             marker.map_err(|error| SaveError::permanent(format!("cannot read its marker: {error}")))?;
         // A directory of another epoch has not been taken over yet, and may be superseded.
-        let Some(marker) =
-            marker.filter(|old| old.dirty && old.epoch == order.epoch && self.status.is_intact(old))
-        else {
+        let marker = marker.filter(|old| old.dirty && old.epoch == order.epoch && self.status.is_intact(old));
+        let running = marker.clone().filter(|_| is_running);
+        saver.located = running.map(|marker| (std::time::Instant::now(), parent.clone(), marker));
+        Ok(marker.map(|marker| (parent, marker)))
+    }
+
+    async fn try_save(&self, order: &DesiredPlacement, shims: Option<Shims>) -> Result<bool, SaveError> {
+        let mut saver = self.saver.clone().lock_owned().await;
+        let Some((parent, marker)) = self.locate(&mut saver, order, shims.is_some()).await? else {
             return Ok(true);
         };
         if saver.must_open() {

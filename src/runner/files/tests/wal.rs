@@ -3,10 +3,11 @@
 use std::{fs::File, os::unix::fs::FileExt};
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use super::*;
 use crate::files::{
-    changes::{Check, file_system::may_be_in_memory},
+    changes::{Check, file_system::FileSystems},
     cut::Urgency,
 };
 
@@ -20,6 +21,13 @@ fn connect(replica: &Replica, psow: bool) -> Program {
     let mut program = replica.run(INTERPRETER);
     program.ask(&format!("psow = '{}'; {CONNECT}", u8::from(psow)));
     program
+}
+
+/// Where it is false, each check inspects the processes.
+fn trusts_stamps(replica: &Replica) -> bool {
+    let database =
+        rustix::fs::statx(CWD, replica.path("db"), AtFlags::empty(), StatxFlags::DIOALIGN).unwrap();
+    FileSystems::of(&[&replica.path("")]).stamps_mapped_writes(&database)
 }
 
 fn save_and_compare_log(replica: &mut Replica, step: &str) {
@@ -44,6 +52,7 @@ fn a_log_is_saved_exactly_through_rollbacks_checkpoints_and_killed_writers() {
         "kill",
     ];
     let mut replica = Replica::new();
+    replica.tracker.urgency = Urgency::HoldsOutput;
     let mut random = StdRng::seed_from_u64(1);
     // This connection keeps the index, so a killed writer causes no recovery.
     let _reader = connect(&replica, true);
@@ -107,37 +116,49 @@ fn only_the_tail_of_a_log_is_read_unless_it_was_replaced() {
     save_and_compare_log(&mut replica, "an earlier copy");
 }
 
+/// Commits and saves until the log is known, and the other files are older than the baseline.
+fn settle(replica: &mut Replica, program: &mut Program) {
+    replica.tracker.urgency = Urgency::HoldsOutput;
+    for _ in 0..4 {
+        std::thread::sleep(std::time::Duration::from_millis(30));
+        program.ask(INSERT);
+        replica.save();
+    }
+}
+
 #[test]
-fn only_new_commits_may_follow_a_cut() {
+fn a_commit_is_saved_with_the_writes_to_other_files_before_it() {
     let mut replica = Replica::new();
     let mut program = connect(&replica, true);
-    let restart = format!("db.execute('pragma wal_checkpoint(restart)'); {INSERT}");
-    for (step, others, expected) in [
-        (INSERT, &[][..], true),
-        (INSERT, &["upload"], false),
-        (&restart, &[], false),
+    program.ask("open('data', 'w').write('....'); fd = os.open('data', os.O_RDWR)");
+    for step in [
+        "m = mmap.mmap(fd, 0); m[0] = 65; m.close()",
+        "os.pwrite(fd, b'B', 1)",
+        "m = mmap.mmap(os.open('data', os.O_RDWR), 0); m[2] = 67",
+        "m[3] = 68",
     ] {
-        for _ in 0..3 {
-            program.ask(INSERT);
-            replica.save();
-        }
-        let scanner = &mut replica.tracker.scanner;
-        scanner.mark(Path::new("db-wal").into(), Check::Content);
-        scanner.scan().unwrap();
-        program.ask(step);
-        for name in others.iter().chain(&["db-wal"]) {
-            scanner.mark(Path::new(name).into(), Check::Content);
-        }
-        assert_eq!(scanner.has_only_newer_commits(), expected, "{step} {others:?}");
+        settle(&mut replica, &mut program);
+        program.ask(&format!("{step}; {INSERT}"));
+        assert!(!replica.is_saved(), "{step}");
+        save_and_compare_log(&mut replica, step);
+        let [saved, own] =
+            [replica.restore(), replica.path("")].map(|dir| fs::read(dir.join("data")).unwrap());
+        assert_eq!(saved, own, "{step}");
     }
-    // A file that is read after the log may have been written after the commits that the draft lacks.
-    replica.save();
-    fs::write(replica.path("upload"), "new").unwrap();
-    let scanner = &mut replica.tracker.scanner;
-    scanner.mark(Path::new("upload").into(), Check::Content);
-    scanner.scan().unwrap();
-    scanner.mark(Path::new("db-wal").into(), Check::Content);
-    assert!(!scanner.has_only_newer_commits());
+}
+
+#[test]
+fn output_waits_for_a_commit_that_came_after_the_cut() {
+    let mut replica = Replica::new();
+    let mut program = connect(&replica, true);
+    settle(&mut replica, &mut program);
+    program.ask(INSERT);
+    replica.cut().unwrap();
+    program.ask(INSERT);
+    replica.send();
+    assert!(!replica.is_saved());
+    save_and_compare_log(&mut replica, "a later commit");
+    assert_eq!(replica.is_saved(), trusts_stamps(&replica));
 }
 
 #[test]
@@ -148,19 +169,14 @@ fn a_program_that_only_commits_is_not_paused() {
     program.ask(
         "db.executescript('pragma synchronous=off; pragma wal_autocheckpoint=0; insert into t values (0)')",
     );
-    for _ in 0..3 {
-        program.ask(INSERT);
-        replica.save();
-    }
+    settle(&mut replica, &mut program);
     program.ask("import signal, time; signal.signal(signal.SIGCONT, lambda *_: open('../paused', 'w'))");
     program
-        .ask("print(); [(db.execute('update t set x = random()'), time.sleep(0.0001)) for _ in range(5000)]");
+        .ask("print(); [(db.execute('update t set x = random()'), time.sleep(0.0001)) for _ in range(3000)]");
     for _ in 0..20 {
         replica.save();
     }
-    // On tmpfs, an open file may be written without an event.
-    let is_in_memory = may_be_in_memory(&File::open(replica.path("")).unwrap());
-    assert!(is_in_memory || !replica.home.path().join("paused").exists());
+    assert!(!trusts_stamps(&replica) || !replica.home.path().join("paused").exists());
 }
 
 #[test]

@@ -81,15 +81,24 @@ impl Scanner {
             .sum()
     }
 
-    /// Whether the only dirty path is an SQLite write-ahead log that was read after all other files, and has not been restarted.
-    ///
-    /// The draft then has a prefix of that log's commits, beside other files that have not changed since. A crash could have left that.
-    pub(crate) fn has_only_newer_commits(&self) -> bool {
-        let last = self.last_read.as_ref();
-        let is_alone = self.dirty.len() == 1 || planted!(FilesBehindWal);
-        let only = last.filter(|last| is_alone && self.dirty.contains_key(*last));
-        only.and_then(|path| self.wals.get(path).zip(self.open_file(path)))
-            .is_some_and(|(wal, file)| wal.is_current(&file))
+    /// The dirty path, if there is exactly one.
+    pub(crate) fn only_dirty(&self) -> Option<Arc<Path>> {
+        self.dirty
+            .keys()
+            .next()
+            .filter(|_| self.dirty.len() == 1)
+            .cloned()
+    }
+
+    /// The SQLite write-ahead logs of which only the tails are read, with their inodes.
+    pub(crate) fn wals(&self) -> impl Iterator<Item = (&Arc<Path>, u64)> {
+        self.wals.iter().map(|(path, wal)| (path, wal.inode))
+    }
+
+    /// Whether a path is such a log, and has not been restarted since it was read.
+    pub(crate) fn is_wal_current(&self, path: &Path) -> bool {
+        let wal = self.wals.get(path).zip(self.open_file(path));
+        wal.is_some_and(|(wal, file)| wal.is_current(&file))
     }
 
     fn open_file(&self, path: &Path) -> Option<File> {

@@ -114,8 +114,6 @@ pub(crate) struct Scanner {
     seen: HashMap<Arc<Path>, Seen>,
     fingerprints: HashMap<Arc<Path>, Fingerprints>,
     wals: HashMap<Arc<Path>, Wal>,
-    /// The file whose content was read last.
-    last_read: Option<Arc<Path>>,
     /// The names of each inode in `seen`.
     names: BTreeSet<(u64, Arc<Path>)>,
     /// The number of the current scan, and the bytes that it has read.
@@ -147,7 +145,6 @@ impl Scanner {
             seen: HashMap::new(),
             fingerprints: HashMap::new(),
             wals: HashMap::new(),
-            last_read: None,
             names: BTreeSet::new(),
             scan: 0,
             bytes_read: 0,

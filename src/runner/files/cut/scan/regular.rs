@@ -189,7 +189,6 @@ impl Scanner {
         let (blocks, size) = reread_blocks(&file, &stat, &old, changed.clone(), add).map_err(failed(path))?;
         let bytes_read = changed.end.min(size).saturating_sub(changed.start);
         self.bytes_read += bytes_read;
-        self.last_read = Some(path.clone());
         if changed.start > 0 {
             self.slow_reads.record_tail(path);
         } else if is_reread && !may_be_wal && blocks != old && !self.scope.is_log(path) {

@@ -32,7 +32,7 @@ struct Header([u8; HEADER_BYTES]);
 /// A write-ahead log as it was last read.
 pub(super) struct Wal {
     header: Header,
-    inode: u64,
+    pub inode: u64,
     size: u64,
     /// The end of the last commit that is final.
     settled: Mark,
