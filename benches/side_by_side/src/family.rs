@@ -1,9 +1,10 @@
 //! A process and its descendants, read from `/proc`.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use nix::{
     sys::signal::{Signal, kill},
+    time::clock_getcpuclockid,
     unistd::Pid,
 };
 
@@ -61,6 +62,12 @@ pub fn overhead(root: i32) -> u64 {
         .filter_map(|id| field(id, "smaps_rollup", "Pss:"))
         .sum::<u64>()
         * 1024
+}
+
+/// The processor time of `root` and its living descendants. Unlike `/proc`, their clocks are finer than a tick.
+pub fn processor_time(root: i32) -> Duration {
+    let used = |id| clock_getcpuclockid(Pid::from_raw(id)).ok()?.now().ok();
+    of(root).into_iter().filter_map(used).map(Duration::from).sum()
 }
 
 fn field(id: i32, file: &str, key: &str) -> Option<u64> {

@@ -29,6 +29,7 @@
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
 //! | `deploy::restarts` | another measurement: the cost of files in restarts, wakes, moves and deploys, beside `rsync` |
 //! | `files` | another measurement: incremental saves of state directories, beside Litestream and restic |
+//! | `sync` | another measurement: the cost of `sync`, beside dqlite, PostgreSQL and nginx, and a soak of the managers' memory |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
 //! | `gateway` | another measurement: calls through the gateway, beside nginx |
 //! | `gateway::links` | another measurement: `pgbench` through a link, beside two nginx stream proxies |
@@ -65,12 +66,14 @@ mod report;
 mod round;
 mod scale;
 mod spread;
+mod sync;
 mod workload;
 
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::options::{Arguments, Command};
@@ -90,33 +93,43 @@ fn main() -> ExitCode {
 }
 
 fn measure(arguments: &Arguments) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(arguments.workers())
+    let mut builder = match arguments.workers() {
+        Some(workers) => {
+            let mut builder = Builder::new_multi_thread();
+            builder.worker_threads(workers);
+            builder
+        }
+        None => Builder::new_current_thread(),
+    };
+    let runtime = builder
         .enable_all()
         .build()
         .context("the runtime did not start")?;
     runtime.block_on(async {
         // Dropping the run drops its clusters, and those kill their processes: no way out leaves one behind.
         tokio::select! {
-                    done = async {
-                        match &arguments.command {
-                            Some(Command::Scale(options)) => scale::run(options).await,
-                            Some(Command::Hub(options)) => hub::run(options).await,
-                            Some(Command::Deploy(options)) => deploy::run(options).await,
-                            Some(Command::Restarts(options)) => deploy::restarts::run(options).await,
-                            Some(Command::Files(options)) => files::run(options).await,
-        Some(Command::Keys(options)) => keys::run(options).await,
-                            Some(Command::Gateway(options)) => gateway::run(options).await,
-                            Some(Command::Links(options)) => gateway::links::run(options).await,
-                            Some(Command::Nomad(options)) => nomad::run(options).await,
-                            Some(Command::Outages(options)) => outages::run(options).await,
-                            Some(Command::Namespaces(options)) => namespaces::run(options).await,
-                            None => round::run(&arguments.side_by_side).await,
-                        }
-                    } => done,
-                    stopped = interrupted() => stopped,
-                }
+            done = run(arguments) => done,
+            stopped = interrupted() => stopped,
+        }
     })
+}
+
+async fn run(arguments: &Arguments) -> Result<()> {
+    match &arguments.command {
+        Some(Command::Scale(options)) => scale::run(options).await,
+        Some(Command::Hub(options)) => hub::run(options).await,
+        Some(Command::Deploy(options)) => deploy::run(options).await,
+        Some(Command::Restarts(options)) => deploy::restarts::run(options).await,
+        Some(Command::Files(options)) => files::run(options).await,
+        Some(Command::Sync(options)) => sync::run(options).await,
+        Some(Command::Keys(options)) => keys::run(options).await,
+        Some(Command::Gateway(options)) => gateway::run(options).await,
+        Some(Command::Links(options)) => gateway::links::run(options).await,
+        Some(Command::Nomad(options)) => nomad::run(options).await,
+        Some(Command::Outages(options)) => outages::run(options).await,
+        Some(Command::Namespaces(options)) => namespaces::run(options).await,
+        None => round::run(&arguments.side_by_side).await,
+    }
 }
 
 /// Resolves, always to an error, when the program is asked to stop.

@@ -32,6 +32,7 @@ pub enum Command {
     Deploy(deploy::Options),
     Restarts(deploy::restarts::Options),
     Files(crate::files::Options),
+    Sync(crate::sync::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
     Links(crate::gateway::links::Options),
@@ -41,11 +42,13 @@ pub enum Command {
 }
 
 impl Arguments {
-    /// Threads of the measurement that was chosen.
-    pub fn workers(&self) -> usize {
+    /// The worker threads of the chosen measurement, or `None` if it runs on the main thread alone.
+    pub fn workers(&self) -> Option<usize> {
         match &self.command {
-            Some(Command::Scale(options)) => options.workers,
-            Some(Command::Hub(options)) => options.workers,
+            Some(Command::Scale(options)) => Some(options.workers),
+            Some(Command::Hub(options)) => Some(options.workers),
+            // A hand-over between threads would add to each call on both sides, and so narrow the ratios.
+            Some(Command::Sync(_)) => None,
             Some(
                 Command::Deploy(_)
                 | Command::Restarts(_)
@@ -56,8 +59,8 @@ impl Arguments {
                 | Command::Nomad(_)
                 | Command::Outages(_)
                 | Command::Namespaces(_),
-            ) => machine_cores(),
-            None => self.side_by_side.workers,
+            ) => Some(machine_cores()),
+            None => Some(self.side_by_side.workers),
         }
     }
 }

@@ -135,6 +135,19 @@ impl Quorate {
         builder.build().context("no client")
     }
 
+    /// The command line of the cluster's admin, for the API at `address`. It runs in the cluster's directory.
+    pub fn command_line(&self, address: SocketAddr) -> Command {
+        let mut command = bundle::clean_command(&self.binary);
+        command
+            .current_dir(&self.dir)
+            .env("QUORATE_ENDPOINT", format!("https://{address}"))
+            .env("QUORATE_CA", self.bundled_path("ca.pem"))
+            .env("QUORATE_TOKEN_FILE", self.bundled_path("admin.token"))
+            .env("XDG_CONFIG_HOME", self.dir.join("config"))
+            .env("XDG_CACHE_HOME", self.dir.join("cache"));
+        command
+    }
+
     /// Where manager `member` keeps its snapshots.
     pub fn snapshots(&self, member: usize) -> PathBuf {
         bundle::data_dir(&self.dir, member).join("snapshots")

@@ -14,7 +14,6 @@ use tokio::time::sleep;
 
 use super::relay::Relay;
 use crate::{
-    bundle,
     cluster::{Cluster, MEMBERS, RunDir},
     hub::Runner,
     options::{Sharing, Transport},
@@ -42,7 +41,6 @@ pub struct Stage {
     cluster: Cluster<Quorate>,
     pub api: Client,
     pub dir: PathBuf,
-    binary: PathBuf,
 }
 
 /// A command that has succeeded.
@@ -73,27 +71,13 @@ impl Stage {
             cluster,
             api,
             dir: path,
-            binary: binary.to_owned(),
         })
     }
 
     /// Runs `quorate` with these arguments, in the stage's directory.
     pub async fn command(&self, arguments: &[&str]) -> Result<Finished> {
-        let mut command = bundle::clean_command(&self.binary);
-        command
-            .args(arguments)
-            .current_dir(&self.dir)
-            .env(
-                "QUORATE_ENDPOINT",
-                format!("https://{}", self.from_client.address),
-            )
-            .env("QUORATE_CA", self.cluster.target.bundled_path("ca.pem"))
-            .env(
-                "QUORATE_TOKEN_FILE",
-                self.cluster.target.bundled_path("admin.token"),
-            )
-            .env("XDG_CONFIG_HOME", self.dir.join("config"))
-            .env("XDG_CACHE_HOME", self.dir.join("cache"));
+        let mut command = self.cluster.target.command_line(self.from_client.address);
+        command.args(arguments);
         let (began, mut memory) = (Instant::now(), 0);
         let mut process = Process::spawn(command, self.dir.join("client.log"))?;
         let status = loop {

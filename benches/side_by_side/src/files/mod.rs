@@ -7,7 +7,7 @@
 //! | `lag` | the time from a write until a save has it |
 //! | `data` | incompressible files |
 //! | `sqlite`, `litestream` | lag, lost writes and throughput of `sqlite_writer.py` |
-//! | `sync` | the cost of `sync`, with `sqlite_server.py` |
+//! | `sync` | lost writes, and the cost of a rollback journal, with and without `sync`, with `sqlite_server.py` |
 //! | `change` | a small change in a large directory, beside restic |
 //! | `postgres`, `crowd`, `failover` | the other measurements |
 
@@ -31,7 +31,11 @@ use tokio::process::Command;
 
 pub use self::options::Options;
 use self::options::Part;
-pub use self::postgres::Postgres;
+pub use self::{
+    data::random_mib,
+    postgres::Postgres,
+    stage::{PATH, Stage},
+};
 use crate::{
     cluster::RunDir,
     figure::{self, Figure},
@@ -122,7 +126,7 @@ impl Run<'_> {
 }
 
 /// Runs a command that must succeed, and returns its standard output.
-async fn output_of(command: &mut Command) -> Result<String> {
+pub async fn output_of(command: &mut Command) -> Result<String> {
     let program = command.as_std().get_program().display().to_string();
     let output = command.kill_on_drop(true).output().await;
     let output = output.with_context(|| format!("cannot run {program}"))?;

@@ -83,7 +83,7 @@ pub enum Part {
     Lag,
     /// SQLite at full speed, with and without a state directory
     Throughput,
-    /// An SQLite server with and without `sync`: lost writes, reads, and writes in WAL mode and with a rollback journal
+    /// An SQLite server with and without `sync`: lost writes, and writes with a rollback journal
     Sync,
     /// A save after 1 MiB changed in files of 16 MiB, beside `restic backup`
     Tree,

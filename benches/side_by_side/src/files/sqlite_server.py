@@ -1,4 +1,4 @@
-"""An HTTP server on $PORT for state.db: POST commits a row and returns its id, and GET reads the last row.
+"""An HTTP server on $PORT for state.db: POST commits a row and returns its id.
 
 Arguments: SQLite's journal mode, and the MiB of other data in the database.
 """
@@ -27,14 +27,6 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         with lock:
             row = db.execute("insert into notes (body) values (?)", [os.urandom(200)]).lastrowid
-        self.respond(row)
-
-    def do_GET(self) -> None:
-        with lock:
-            [(row,)] = db.execute("select max(id) from notes").fetchall()
-        self.respond(row)
-
-    def respond(self, row: int | None) -> None:
         body = str(row or 0).encode()
         self.send_response_only(200)
         self.send_header("Content-Length", str(len(body)))

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::Run;
 use crate::{
-    cluster::{Cluster, MEMBERS},
+    cluster::{Cluster, MEMBERS, RunDir},
     deploy::Relay,
     family::{self, Frozen},
     hub::{Runner, until, until_within},
@@ -39,19 +39,19 @@ pub struct Stage {
     pub leader: usize,
     pub api: Client,
     pub dir: PathBuf,
-    binary: PathBuf,
+    pub binary: PathBuf,
 }
 
 impl Stage {
     /// Starts the managers and one runner.
-    pub async fn start(run: &Run<'_>, name: &str) -> Result<Self> {
+    pub(super) async fn start(run: &Run<'_>, name: &str) -> Result<Self> {
         let mut stage = Self::without_runners(run, name).await?;
         stage.add_runner().await?;
         Ok(stage)
     }
 
     /// The same, with a relay that counts the bytes that the runner sends.
-    pub async fn with_relay(run: &Run<'_>, name: &str) -> Result<(Relay, Self)> {
+    pub(super) async fn with_relay(run: &Run<'_>, name: &str) -> Result<(Relay, Self)> {
         let mut stage = Self::without_runners(run, name).await?;
         let (target, member) = (&stage.cluster.target, stage.next_follower());
         let relay = Relay::start(target.addresses()[member].session).await?;
@@ -61,7 +61,7 @@ impl Stage {
     }
 
     /// The same, with a runner that can run agents as other users. They may be unable to write to `$STAGE`.
-    pub async fn with_separation(run: &Run<'_>, name: &str) -> Result<Self> {
+    pub(super) async fn with_separation(run: &Run<'_>, name: &str) -> Result<Self> {
         let mut stage = Self::without_runners(run, name).await?;
         let (target, member) = (&stage.cluster.target, stage.next_follower());
         let address = target.addresses()[member].session;
@@ -71,9 +71,13 @@ impl Stage {
     }
 
     async fn without_runners(run: &Run<'_>, name: &str) -> Result<Self> {
-        let data = run.subdirectory(name)?;
+        Self::managers(&run.binary, run.subdirectory(name)?).await
+    }
+
+    /// Starts only the managers.
+    pub async fn managers(binary: &Path, data: RunDir) -> Result<Self> {
         let dir = data.path().to_owned();
-        let target = Quorate::prepare(&run.binary, &dir, Transport::Tls, Sharing::Shared(1)).await?;
+        let target = Quorate::prepare(binary, &dir, Transport::Tls, Sharing::Shared(1)).await?;
         let cluster = Cluster::start(target.with_gateways(Transport::Plain, &[]), data).await?;
         Ok(Self {
             runners: Vec::new(),
@@ -81,7 +85,7 @@ impl Stage {
             api: cluster.target.retrying_api()?,
             cluster,
             dir,
-            binary: run.binary.clone(),
+            binary: binary.to_owned(),
         })
     }
 

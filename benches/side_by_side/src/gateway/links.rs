@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result};
 use clap::{Args, value_parser};
 use nix::unistd::geteuid;
-use serde_json::{from_value, json};
+use serde_json::{Value, from_value, json};
 use tokio::process::Command;
 
 use crate::{
@@ -86,6 +86,17 @@ const SERVER: &str = r#"cd "$QUORATE_STATE_DIR"
 echo 'host all all samehost trust' >>data/pg_hba.conf
 exec "$BIN/postgres" -D data -h 127.0.0.1 -k ''"#;
 
+/// The spec of an agent that runs PostgreSQL in its state directory, on the runner named `runner`.
+pub fn server_spec(name: &str, runner: &str, postgres: &Postgres, port: u16) -> Value {
+    json!({
+        "name": name, "command": "/bin/sh", "args": ["-ec", SERVER], "constraints": format!("side={runner}"),
+        "ports": [port], "env": {"BIN": postgres.programs, "PGPORT": port.to_string()},
+        "checkpoint": {"directory": true},
+        // PostgreSQL refuses to run as root.
+        "user": geteuid().is_root().then_some("nobody"),
+    })
+}
+
 /// Runs the measurement and prints its table.
 ///
 /// # Errors
@@ -110,13 +121,8 @@ pub async fn run(options: &Options) -> Result<()> {
     let [first, second] = [1, 2].map(|offset| (leader + offset) % MEMBERS);
     let session = target.addresses()[first].session;
     let mut runners = vec![Runner::start_with(&binary, &path, target, "db", first, session, &[]).await?];
-    let server = json!({
-        "name": "db", "command": "/bin/sh", "args": ["-ec", SERVER], "constraints": "side=db", "ports": [direct],
-        "env": {"BIN": postgres.programs, "PGPORT": direct.to_string()},
-        "checkpoint": {"directory": true}, "sync": !options.no_sync,
-        // PostgreSQL refuses to run as root.
-        "user": geteuid().is_root().then_some("nobody"),
-    });
+    let mut server = server_spec("db", "db", &postgres, direct);
+    server["sync"] = json!(!options.no_sync);
     api.deploy_agent(&from_value(server)?).await?;
     for (name, member, port) in [("near", first, near), ("far", second, far)] {
         // Its agent has this program's user, so `pgbench` may use the link.

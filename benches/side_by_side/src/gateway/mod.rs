@@ -3,6 +3,7 @@
 //! The agent is another nginx that answers from memory, so the figures show the cost of the proxies alone.
 
 pub mod links;
+pub mod nginx;
 mod stage;
 mod wrk;
 

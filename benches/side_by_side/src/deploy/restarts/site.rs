@@ -7,16 +7,16 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use http_body_util::BodyExt;
-use hyper::{Method, Request};
+use hyper::Method;
 use tokio::{
     process::Command,
     time::{sleep, timeout},
 };
 
+pub use crate::caller::Site;
 use crate::{
     caller::Gateways,
-    connect::{Endpoint, Http1, free_ports},
+    connect::{Endpoint, free_ports},
     hub::until,
     process::Process,
 };
@@ -33,14 +33,6 @@ pub const PATIENCE: Duration = Duration::from_secs(900);
 /// The pause between two calls, and so the resolution of times.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A caller with one connection, which it opens again after a failure.
-pub struct Site {
-    gateways: Gateways,
-    endpoint: Endpoint,
-    prefix: String,
-    connection: Option<Http1>,
-}
-
 /// A replacement of the server's process, as a caller saw it. Times are in seconds.
 pub struct Replacement {
     /// The longest time between two successful responses.
@@ -53,30 +45,6 @@ pub struct Replacement {
 }
 
 impl Site {
-    /// `prefix` is put before each path.
-    pub fn new(gateways: &Gateways, endpoint: Endpoint, prefix: String) -> Self {
-        Self {
-            gateways: gateways.clone(),
-            endpoint,
-            prefix,
-            connection: None,
-        }
-    }
-
-    pub async fn call(&mut self, method: Method, path: &str) -> Result<String> {
-        let mut connection = match self.connection.take().filter(|open| !open.is_closed()) {
-            Some(open) => open,
-            None => self.endpoint.open_http1().await?,
-        };
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.prefix));
-        let body = self.gateways.send(&mut connection, request, "").await?;
-        let body = body.collect().await?.to_bytes();
-        self.connection = Some(connection);
-        Ok(String::from_utf8(body.into())?)
-    }
-
     /// Waits until the server responds, and returns its version and process.
     pub async fn identify(&mut self) -> Result<String> {
         until("a response", async || self.call(Method::GET, "/").await).await

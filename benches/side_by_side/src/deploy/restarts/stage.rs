@@ -17,7 +17,6 @@ use super::{
     site::{COMMAND, PATH, PATIENCE, Site},
 };
 use crate::{
-    bundle,
     caller::Gateways,
     cluster::{Cluster, MEMBERS, RunDir},
     deploy::Relay,
@@ -147,19 +146,8 @@ impl<'a> Stage<'a> {
 
     /// Runs `quorate` in the stage's directory, and returns its standard output.
     pub async fn output(&self, arguments: &[&str]) -> Result<Vec<u8>> {
-        let target = &self.cluster.target;
-        let mut command = bundle::clean_command(&self.binary);
-        command
-            .args(arguments)
-            .current_dir(&self.dir)
-            .env(
-                "QUORATE_ENDPOINT",
-                format!("https://{}", self.from_client.address),
-            )
-            .env("QUORATE_CA", target.bundled_path("ca.pem"))
-            .env("QUORATE_TOKEN_FILE", target.bundled_path("admin.token"))
-            .env("XDG_CONFIG_HOME", self.dir.join("config"))
-            .env("XDG_CACHE_HOME", self.dir.join("cache"));
+        let mut command = self.cluster.target.command_line(self.from_client.address);
+        command.args(arguments);
         let output = output_of(&mut command).await;
         output.with_context(|| format!("`quorate {}` failed", arguments.join(" ")))
     }
