@@ -32,7 +32,7 @@ pub struct Audit {
     pub process: String,
     /// The container's id and the path of the directory. The path is the same in every container.
     pub directory: String,
-    /// The result of `PRAGMA integrity_check`.
+    /// The result of `PRAGMA integrity_check`. For a JSON file it is `ok`, or the error of the parser.
     pub integrity: String,
     pub rows: Vec<u64>,
     /// The rows whose upload is missing or has the wrong hash.

@@ -43,7 +43,7 @@ pub use self::watch::{Watch, Watched};
 use crate::disk::Disk;
 use crate::history::Recorder;
 use crate::net::{self, Network};
-use crate::workload::{AgentFiles, Endpoint, Streaks, sqlite_agents};
+use crate::workload::{AgentFiles, Endpoint, Streaks, guestbooks};
 
 /// How often the supervisor looks after its managers, and how long it waits before it starts one again.
 const SUPERVISE_EVERY: Duration = Duration::from_millis(200);
@@ -283,13 +283,13 @@ impl Cluster {
             self.streaks.await_recovery(&crate::service::AGENTS, limit).await;
         }
         if self.files.is_some() {
-            self.streaks.await_success(self.sqlite_agents(), limit).await;
+            self.streaks.await_success(self.guestbooks(), limit).await;
         }
     }
 
     /// The agents of `files` or its variant.
-    pub(crate) fn sqlite_agents(&self) -> &'static [&'static str] {
-        sqlite_agents(self.files.unwrap_or_default())
+    pub(crate) fn guestbooks(&self) -> &'static [&'static str] {
+        guestbooks(self.files.unwrap_or_default())
     }
 
     /// The node with this number.

@@ -42,7 +42,7 @@ pub use self::bank::NAME as BANK;
 pub use self::bundles::NAME as BUNDLES;
 pub use self::checkpoints::NAME as CHECKPOINTS;
 pub use self::containers::NAME as CONTAINERS;
-pub(crate) use self::files::agents_of as sqlite_agents;
+pub(crate) use self::files::agents_of as guestbooks;
 pub use self::files::{LINK_NAME as FILES_LINK, NAME as FILES, SYNC_NAME as FILES_SYNC};
 pub use self::jobs::NAME as JOBS;
 pub use self::messages::BACKLOG;

@@ -77,7 +77,7 @@ pub(super) async fn die(ctx: &NemesisContext, agent: &str, until: Until) -> Resu
 
 /// The machine of each agent.
 async fn placements(ctx: &NemesisContext) -> Vec<String> {
-    let agents = ctx.cluster.sqlite_agents().iter().copied();
+    let agents = ctx.cluster.guestbooks().iter().copied();
     let hosts = join_all(agents.map(|agent| host_of(ctx, agent)).collect::<Vec<_>>()).await;
     hosts.iter().map(|host| host.name.clone()).collect()
 }
@@ -86,7 +86,7 @@ async fn placements(ctx: &NemesisContext) -> Vec<String> {
 async fn check_stayed(ctx: &NemesisContext, before: Vec<String>) -> Option<String> {
     ctx.cluster
         .streaks
-        .await_success(ctx.cluster.sqlite_agents(), LONGEST)
+        .await_success(ctx.cluster.guestbooks(), LONGEST)
         .await;
     let after = placements(ctx).await;
     (after != before).then(|| format!("a reboot moved the agents from {before:?} to {after:?}"))

@@ -130,7 +130,7 @@ impl Fault for FilesFault {
     }
 
     async fn strike(&self, ctx: &NemesisContext) -> Result<Effect> {
-        let agents = ctx.cluster.sqlite_agents();
+        let agents = ctx.cluster.guestbooks();
         let agent = agents[ctx.chance(|chance| chance.random_range(0..agents.len()))];
         await_save(ctx, agent).await;
         // The fault must be able to meet any step of a later save.

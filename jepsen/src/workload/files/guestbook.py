@@ -9,6 +9,8 @@ Usage: PORT=8000 python3 guestbook.py DATA_DIRECTORY JOURNAL_MODE SYNCHRONOUS [c
 A request for another process, or after another entry, gets 409. An entry and its upload are synced before the response,
 unless SYNCHRONOUS is OFF.
 
+If JOURNAL_MODE is `json`, the entries are in one JSON file instead, which is rewritten in place and never synced.
+
 With `consume`, the program also stores each message of its mailbox as an entry, and then acknowledges it.
 """
 
@@ -32,6 +34,8 @@ from urllib.request import ProxyHandler, Request, build_opener
 DATA = Path(sys.argv[1]).absolute()
 PROCESS = uuid.uuid4().hex
 LOCK = threading.Lock()
+IS_JSON = sys.argv[2] == "json"
+JSON_FILE = DATA / "guestbook.json"
 
 Response = tuple[int, object]
 
@@ -49,6 +53,34 @@ def database() -> sqlite3.Connection:
     return db
 
 
+def read_json() -> list[tuple[int, str]]:
+    if not JSON_FILE.exists():
+        return []
+    return [(entry, sha256) for entry, sha256 in json.loads(JSON_FILE.read_bytes())]
+
+
+def rewrite_json(rows: list[tuple[int, str]]) -> None:
+    while True:
+        try:
+            with open(JSON_FILE, "w") as file:
+                # A file of a megabyte is incomplete for about this long.
+                time.sleep(0.02)
+                json.dump(rows, file)
+            return
+        except OSError as error:
+            # If the program gave up on a full disk, it would destroy its own data.
+            print(f"cannot rewrite {JSON_FILE}: {error}", file=sys.stderr)
+            time.sleep(0.2)
+
+
+def last_entry() -> int:
+    if IS_JSON:
+        rows = read_json()[-1:]
+    else:
+        rows = database().execute("SELECT entry, sha256 FROM entries ORDER BY position DESC LIMIT 1").fetchall()
+    return rows[0][0] if rows else 0
+
+
 def upload_of(entry: int) -> Path:
     return DATA / "uploads" / str(entry // 50) / str(entry)
 
@@ -64,7 +96,7 @@ def sync(path: Path) -> None:
 
 
 def add(after: int, entry: int, upload: bytes) -> Response:
-    (last,) = database().execute("SELECT entry FROM entries ORDER BY position DESC LIMIT 1").fetchone() or (0,)
+    last = last_entry()
     if last != after:
         return 409, f"the last entry is {last}"
     store(entry, upload)
@@ -79,8 +111,12 @@ def store(entry: int, upload: bytes) -> None:
     partial.rename(path)
     for directory in (path.parent, path.parent.parent, DATA):
         sync(directory)
-    with database() as db:
-        db.execute("INSERT INTO entries (entry, sha256) VALUES (?, ?)", (entry, hashlib.sha256(upload).hexdigest()))
+    row = (entry, hashlib.sha256(upload).hexdigest())
+    if IS_JSON:
+        rewrite_json([*read_json(), row])
+    else:
+        with database() as db:
+            db.execute("INSERT INTO entries (entry, sha256) VALUES (?, ?)", row)
 
 
 def local_api(path: str, body: object) -> Any:
@@ -122,12 +158,16 @@ def has_upload(entry: int, sha256: str) -> bool:
 
 def audit() -> Response:
     try:
-        integrity = "; ".join(line for (line,) in database().execute("PRAGMA integrity_check"))
-        rows = database().execute("SELECT entry, sha256 FROM entries ORDER BY position").fetchall()
+        if IS_JSON:
+            integrity = "ok"
+            rows = read_json()
+        else:
+            integrity = "; ".join(line for (line,) in database().execute("PRAGMA integrity_check"))
+            rows = database().execute("SELECT entry, sha256 FROM entries ORDER BY position").fetchall()
     except sqlite3.OperationalError:
         # A full disk is not damage.
         raise
-    except sqlite3.DatabaseError as error:
+    except (sqlite3.DatabaseError, ValueError) as error:
         integrity, rows = str(error), []
     return 200, {
         "process": PROCESS,
@@ -157,7 +197,7 @@ class Handler(BaseHTTPRequestHandler):
         try:
             with LOCK:
                 response = action() if process == PROCESS else (409, "this is another process")
-        except (OSError, sqlite3.Error) as error:
+        except (OSError, sqlite3.Error, ValueError) as error:
             response = 500, str(error)
         self.respond(*response)
 

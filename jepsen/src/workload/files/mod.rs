@@ -2,8 +2,9 @@
 //!
 //! Faults that strike only managers restore nothing. So each agent is moved at the end, which reads back the saves of the whole run.
 //!
-//! `files` turns `sync` off. `files-sync` has the default settings, and adds an agent that stores durable messages. So has
-//! `files-link`, whose clients reach the agents only through the links of a stateless one.
+//! `files` turns `sync` off. `files-sync` has the default settings, and adds an agent that stores durable messages and one that
+//! rewrites a JSON file in place. `files-link` has the default settings too, and its clients reach the agents only through the links
+//! of a stateless one.
 
 mod messages;
 mod visitor;
@@ -34,14 +35,17 @@ const WAL: &str = "sqlite-wal";
 const ROLLBACK: &str = "sqlite-delete";
 const CONSUMER: &str = "sqlite-messages";
 
+/// The agent that keeps its rows in one JSON file, which it rewrites in place.
+const REWRITER: &str = "json-rewrite";
+
 /// The agent with the links.
 const FRONT: &str = "front";
 
-/// The SQLite agents of a workload. Other workloads have none.
+/// The guestbooks of a workload. Other workloads have none.
 pub(crate) fn agents_of(workload: &str) -> &'static [&'static str] {
     match workload {
         NAME | LINK_NAME => &[WAL, ROLLBACK],
-        SYNC_NAME => &[WAL, ROLLBACK, CONSUMER],
+        SYNC_NAME => &[WAL, ROLLBACK, CONSUMER, REWRITER],
         _ => &[],
     }
 }
@@ -86,6 +90,7 @@ const PROGRAM: &str = include_str!("guestbook.py");
 fn arguments(agent: &str, sync: bool) -> &'static str {
     match (agent, sync) {
         (CONSUMER, _) => "wal OFF consume",
+        (REWRITER, _) => "json OFF",
         (WAL, true) => "wal OFF",
         (WAL, false) => "wal EXTRA",
         (_, true) => "delete OFF",
@@ -169,11 +174,10 @@ async fn deploy(ctx: &WorkloadContext, workload: &'static str) -> Result<Access>
     // The seed decides which journal mode is tested in which place.
     let [in_project, in_directory] = [0, 1].map(|at| [WAL, ROLLBACK][((ctx.seed ^ at) & 1) as usize]);
     deploy_project(ctx, in_project, sync).await?;
-    for agent in [in_directory]
-        .into_iter()
-        .chain((workload == SYNC_NAME).then_some(CONSUMER))
-    {
-        api.deploy_agent(&spec(agent, &program, sync)?).await?;
+    api.deploy_agent(&spec(in_directory, &program, sync)?).await?;
+    if workload == SYNC_NAME {
+        api.deploy_agent(&spec(CONSUMER, &program, sync)?).await?;
+        deploy_project(ctx, REWRITER, sync).await?;
     }
     let called = if workload == LINK_NAME {
         api.deploy_agent(&front_spec()?).await?;

@@ -13,7 +13,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Access, CONSUMER, FRONT, LINK_NAME, agents_of};
+use super::{Access, CONSUMER, FRONT, LINK_NAME, REWRITER, agents_of};
 use crate::checker::files::{Add, Audit, Status};
 use crate::history::{Notes, OpKind};
 use crate::stateful::noise;
@@ -26,6 +26,9 @@ const AFTER_FAILURE: Duration = Duration::from_millis(250);
 
 /// How long a move is given before it is requested again.
 const BETWEEN_MOVES: Duration = Duration::from_secs(2);
+
+/// The longest delay of the read that accompanies each write to [`REWRITER`]. A rewrite takes about as long.
+const READ_DELAY_MILLIS: u64 = 20;
 
 /// The most words of 8 bytes in an upload. One in fifty is large, and spans several blocks of a save.
 const SMALL_UPLOAD: u64 = 400;
@@ -155,13 +158,21 @@ impl<'a> Visitor<'a> {
             &format!("{}{}", self.agent, add.row),
             0..rng.random_range(1..=most),
         );
+        let delay = Duration::from_millis(rng.random_range(0..=READ_DELAY_MILLIS));
+        let bystander = (self.agent == REWRITER).then(|| self.request(Method::GET, ""));
+        let read = async {
+            // Its response asks for a save while the file is half written. Without it, nearly all saves would fall between writes.
+            if let Some(request) = bystander {
+                sleep(delay).await;
+                // It confirms no row, so its outcome does not matter.
+                let _ = send(request).await;
+            }
+        };
         let path = format!("{}/{}/{}", self.process, add.after, add.row);
         let sent = outcome_of(self.request(Method::POST, &path).body(upload), OpKind::Info);
-        self.client
-            .call(Ask::new("add", self.agent, json!(add)), sent)
-            .await
-            .kind
-            == OpKind::Ok
+        let write = self.client.call(Ask::new("add", self.agent, json!(add)), sent);
+        let (outcome, ()) = tokio::join!(write, read);
+        outcome.kind == OpKind::Ok
     }
 
     async fn audit(&mut self) -> Audit {
