@@ -52,7 +52,7 @@ pub async fn dqlite(dir: &Path) -> Result<Peer> {
         let mut shell = Command::new("dqlite");
         output_of(shell.args(["--servers", &addresses[0], "rows", ".cluster"])).await
     };
-    for node in 0..MEMBERS {
+    let start = |node: usize| {
         // Debian has no other server for libdqlite. Its own HTTP API stays unused.
         let mut command = Command::new("dqlite-demo");
         command.args(["--db", &addresses[node], "--api", &addresses[MEMBERS + node]]);
@@ -61,24 +61,33 @@ pub async fn dqlite(dir: &Path) -> Result<Peer> {
             command.args(["--join", &addresses[0]]);
         }
         let process = Process::spawn(command, dir.with_extension("log"));
-        peer.nodes
-            .push(process.context("dqlite is missing: run `make tools ARGS=bench`")?);
+        process.context("dqlite is missing: run `make tools ARGS=bench`")
+    };
+    let until_voters = async |count: usize| {
+        until("the promotion of a dqlite node", async || {
+            let members = members().await?;
+            ensure!(
+                members.matches("voter").count() >= count,
+                "the members are:\n{members}"
+            );
+            Ok(())
+        })
+        .await
+    };
+    for (node, address) in addresses[..MEMBERS].iter().enumerate() {
+        peer.nodes.push(start(node)?);
         // Raft allows one change of the membership at a time.
         until("the start of a dqlite node", async || {
-            ensure!(members().await?.contains(&addresses[node]), "it is not a member");
+            ensure!(members().await?.contains(address), "it is not a member");
             Ok(())
         })
         .await?;
     }
-    until("the promotion of dqlite's nodes", async || {
-        let members = members().await?;
-        ensure!(
-            members.matches("voter").count() == MEMBERS,
-            "the members are:\n{members}"
-        );
-        Ok(())
-    })
-    .await?;
+    // A node that starts in a cluster of three becomes a voter at once. The second node would wait for up to 30 s.
+    until_voters(MEMBERS - 1).await?;
+    peer.nodes[1].kill().await?;
+    peer.nodes[1] = start(1)?;
+    until_voters(MEMBERS).await?;
     Ok(peer)
 }
 
