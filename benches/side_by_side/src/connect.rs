@@ -4,6 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -130,16 +131,18 @@ impl Endpoint {
     }
 }
 
-/// `N` ports of loopback that nobody listens on now.
+/// `N` ports of loopback that nobody listens on now. Each call continues after the last one, whose servers may not listen yet.
 ///
 /// # Errors
 /// There are not that many.
 pub fn free_ports<const N: usize>() -> Result<[u16; N]> {
+    static TRIED: AtomicUsize = AtomicUsize::new(0);
     let mut found = [0; N];
     // Begin at another place in each process, so that two runs on one machine do not race for the same ports.
     let span = usize::from(PORTS.end - PORTS.start);
     let offset = std::process::id() as usize * 61 % span;
     let mut candidates = (0..span)
+        .map(|_| TRIED.fetch_add(1, Ordering::Relaxed))
         .map(|step| PORTS.start + ((offset + step) % span) as u16)
         .filter(|&port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
     for port in &mut found {
@@ -149,4 +152,15 @@ pub fn free_ports<const N: usize>() -> Result<[u16; N]> {
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test-system: benchmarks"]
+    fn a_port_that_is_not_yet_bound_is_not_given_out_again() {
+        assert_ne!(free_ports::<1>().unwrap(), free_ports::<1>().unwrap());
+    }
 }

@@ -147,7 +147,8 @@ pub async fn postgres(postgres: &Postgres, dir: &Path) -> Result<Peer> {
         nodes: vec![owner.start(0, primary)?],
     };
     let ready = async || postgres.client(primary, "pg_isready", &[]).await;
-    until("the start of PostgreSQL", ready).await?;
+    let started = until("the start of PostgreSQL", ready).await;
+    started.with_context(|| format!("its last output:\n{}", peer.nodes[0].last_words()))?;
     for (node, port) in ports.into_iter().enumerate().skip(1) {
         let mut copy = owner.command("pg_basebackup", node);
         copy.args(["-h", "127.0.0.1", "-p", &primary.to_string(), "-U", "postgres"]);
