@@ -81,6 +81,17 @@ impl AgentSpec {
         narrowed.publish != self.publish || narrowed.exposes_tcp() != self.exposes_tcp()
     }
 
+    /// Whether it publishes a port, on its machine or from its container.
+    pub fn publishes_ports(&self) -> bool {
+        !self.published().is_empty() || !self.published_ports().is_empty()
+    }
+
+    /// Closes all those ports.
+    pub fn unpublish(&mut self) {
+        self.publish.iter_mut().for_each(Vec::clear);
+        self.container.iter_mut().for_each(|one| one.publish.clear());
+    }
+
     /// Replaces each setting that admits more callers than `current` does. Apply uses this, so a change needs a new cluster version.
     pub fn narrow_access_to(&mut self, current: &Self) {
         if let Some(container) = &mut self.container {

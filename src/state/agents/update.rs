@@ -157,6 +157,27 @@ impl State {
         Ok(())
     }
 
+    /// Gives each agent that publishes a port a generation without it, because the grant was withdrawn.
+    ///
+    /// The replicas are stopped at once, which also ends their connections. A rollout could stall, and leave a port open.
+    pub(crate) fn close_published_ports(&mut self) {
+        for known in Vec::from_iter(self.agents.values().cloned()) {
+            if known.spec.publishes_ports() && known.desired != Desired::Removed {
+                let mut spec = known.spec.clone();
+                Arc::make_mut(&mut spec).unpublish();
+                self.set_spec(&known, spec);
+                self.change_agent(known.id, |agent| agent.rollout = None);
+            }
+            // An earlier generation may still run. A replica that has ended has no process, and stopping it would run it again.
+            let open = self.placements_of(known.id).filter(|one| {
+                !one.is_terminal() && self.spec_of(one).is_some_and(|spec| spec.publishes_ports())
+            });
+            for placement in open.cloned().collect::<Vec<_>>() {
+                self.stop_placement(&placement, "the grant `publish` was withdrawn");
+            }
+        }
+    }
+
     /// Has all placements of now replaced.
     pub(crate) fn restart(&mut self, id: AgentId, reason: &str) {
         if let Some(known) = self.agents.get(&id).cloned() {

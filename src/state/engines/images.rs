@@ -33,7 +33,11 @@ impl State {
         if self.images.policy.as_ref() == Some(policy) {
             return Ok(Outcome::Done);
         }
+        let could_publish = self.may_publish();
         (self.images.policy, self.images.version) = (Some(policy.clone()), self.revision);
+        if self.is_v5() && could_publish && !self.may_publish() {
+            self.close_published_ports();
+        }
         for pool in self.image_pools().cloned().collect::<Vec<_>>() {
             let spec = policy.pool_spec_with(
                 pool.spec.name.clone(),

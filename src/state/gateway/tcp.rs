@@ -73,12 +73,14 @@ impl State {
         }
     }
 
+    pub(crate) fn may_publish(&self) -> bool {
+        let policy = self.images.policy.as_ref();
+        policy.is_some_and(|policy| policy.has_grant(Grant::Publish))
+    }
+
     /// Checks the ports that a spec publishes in addition to the `earlier` ones.
     pub(crate) fn check_publish(&self, spec: &AgentSpec, earlier: &[u16]) -> Result<(), Rejection> {
-        let policy = self.images.policy.as_ref();
-        if spec.published().iter().all(|port| earlier.contains(port))
-            || policy.is_some_and(|policy| policy.has_grant(Grant::Publish))
-        {
+        if spec.published().iter().all(|port| earlier.contains(port)) || self.may_publish() {
             return Ok(());
         }
         Err(Rejection::Busy(

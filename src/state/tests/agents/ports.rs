@@ -79,6 +79,26 @@ fn publishing_needs_the_grant_and_a_rollback_does_not_reopen_a_port() {
 }
 
 #[test]
+fn a_withdrawn_grant_closes_the_published_ports() {
+    let mut bench = StateFixture::with_room(1).at_version(5);
+    bench.apply(granting(&["publish"])).unwrap();
+    bench.running_in(&[1], 1, 0, json!({"ports": [80], "publish": [80]}));
+    bench.running_in(&[1], 2, 0, json!({"ports": [81], "publish": []}));
+    let states = |bench: &StateFixture| [1, 2].map(|id| bench.agent(id).state);
+    bench.apply(granting(&["publish", "external"])).unwrap();
+    assert_eq!(states(&bench), [AgentState::Running; 2]);
+
+    bench.apply(granting(&[])).unwrap();
+    assert_eq!(states(&bench), [AgentState::Stopping, AgentState::Running]);
+    bench.runners_report();
+    assert!(bench.place(1, 1));
+    let running = bench.state.spec_of(bench.state.active(replica(1)).unwrap());
+    assert_eq!(running.unwrap().publish, Some(Vec::new()));
+    bench.apply(changing(1, AgentEdit::Rollback(Some(1)))).unwrap();
+    assert!(!bench.state.agent(AgentId(1)).unwrap().spec.publishes_ports());
+}
+
+#[test]
 fn a_rollback_to_a_spec_without_publish_keeps_what_both_have_open() {
     let mut bench = StateFixture::new();
     bench.apply_each([
