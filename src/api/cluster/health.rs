@@ -44,7 +44,7 @@ pub(crate) fn health_of(
         ),
     ];
     checks.extend(managers_checks(state, status, managers, has_quorum));
-    checks.extend(room_checks(managers));
+    checks.extend(room_checks(state, managers));
     checks.extend(blobs_checks(state));
     checks.extend(saves_checks(state));
     checks.extend(super::backup::checks(state));
@@ -136,11 +136,13 @@ fn managers_checks(state: &State, status: &Status, managers: &[ManagerView], has
     lines("managers", unwell, Some(well))
 }
 
-fn room_checks(managers: &[ManagerView]) -> Vec<Check> {
+fn room_checks(state: &State, managers: &[ManagerView]) -> Vec<Check> {
     let short = managers.iter().filter_map(|manager| {
         let (id, left) = (manager.id, manager.no_room.as_ref()?);
+        let holders = state.describe_holders().map(|holders| format!("; {holders}"));
         Some(format!(
-            "manager {id} has {left}: free up space, or delete objects that you no longer need"
+            "manager {id} has {left}: free up space, or delete objects that you no longer need{}",
+            holders.unwrap_or_default()
         ))
     });
     let disks = managers.iter().filter_map(|manager| manager.disk);
@@ -190,12 +192,15 @@ pub(super) fn limits_checks(state: &State, quota: u64) -> Vec<Check> {
 
 fn saves_checks(state: &State) -> Vec<Check> {
     let all = describe_unsaved(state);
+    let has_failures = all.len() > 0;
     let more = all.len().saturating_sub(MAX_LISTED);
     let more = (more > 0).then(|| format!("{more} more state directories are not saved"));
     let listed = all
         .take(MAX_LISTED)
         .map(|(name, problem)| format!("agent `{name}`: {problem}"));
-    lines("saves", listed.chain(more), None)
+    let holders = has_failures.then(|| state.describe_holders()).flatten();
+    let holders = holders.map(|holders| format!("if saves do not fit on the managers, {holders}"));
+    lines("saves", listed.chain(more).chain(holders), None)
 }
 
 /// For each replica whose state directory is not saved, its agent's name and the problem.

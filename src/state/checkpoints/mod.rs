@@ -6,6 +6,7 @@ mod chunks;
 pub(super) mod folds;
 pub(super) mod going_back;
 mod history;
+mod holders;
 pub(super) mod inline;
 mod lost_blobs;
 mod reboots;

@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{bundles, directory, links::LinkOf, put_save, saves};
+use super::{bundles, directory, links::LinkOf, put_save, room, saves};
 use crate::{
     blobs::{PART, Upload, Uploader},
     command::{
@@ -85,15 +85,13 @@ pub(in crate::session) async fn answer(
             .map(Some),
         RunnerCall::PutSave(header) => {
             let writer = writer(header.placement, header.epoch);
-            Box::pin(put_save::put(core, author, writer, header, &mut stream))
-                .await
-                .map(Some)
+            let result = Box::pin(put_save::put(core, author, writer, header, &mut stream)).await;
+            room::name_holders(core, writer.placement, result).await.map(Some)
         }
         RunnerCall::PutInlineSave(header) => {
             let writer = writer(header.save.placement, header.save.epoch);
-            Box::pin(put_save::put_inline(core, author, writer, header, &mut stream))
-                .await
-                .map(Some)
+            let result = Box::pin(put_save::put_inline(core, author, writer, header, &mut stream)).await;
+            room::name_holders(core, writer.placement, result).await.map(Some)
         }
         RunnerCall::ReadSave { placement, version } => {
             saves::read(core, author, placement, version, &mut stream)

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use rand::seq::IteratorRandom;
 
-use super::calls::failed;
+use super::calls::{CallResult, failed};
 use crate::{
     blobs::Reservation,
     command::{Principal, SaveCommand},
-    model::{CallResponse, ContainerId, text::byte_size},
+    model::{CallResponse, ContainerId, PlacementId, text::byte_size},
     session::Core,
+    task::run_blocking,
 };
 
 /// A smaller save does not wait for the other managers to report their room.
@@ -86,6 +87,26 @@ pub(super) async fn reserve(
     Err(CallResponse::Quota(
         "the managers are deleting earlier saves to make room for it".into(),
     ))
+}
+
+/// Adds who holds the room to the result of a save that does not fit.
+pub(super) async fn name_holders(
+    core: &Core,
+    placement: PlacementId,
+    result: CallResult<CallResponse>,
+) -> CallResult<CallResponse> {
+    let Err(CallResponse::Quota(why)) = result else {
+        return result;
+    };
+    let state = core.consensus.state();
+    let holders = run_blocking(move || {
+        let agent = state.agent(state.placement(placement)?.replica.agent)?;
+        state.describe_holders_to(agent)
+    });
+    Err(CallResponse::Quota(match holders.await {
+        Ok(Some(holders)) => format!("{why}; {holders}"),
+        _ => why,
+    }))
 }
 
 fn too_large(bytes: u64) -> CallResponse {
