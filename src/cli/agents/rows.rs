@@ -302,7 +302,7 @@ pub(super) fn agent(output: &Output, agent: &AgentView) -> Result<(), CliError> 
                 "\n{} ago, replica {} {}\n",
                 age(went_back.at),
                 replica.ordinal,
-                went_back.describe()
+                agent.spec.describe_going_back(went_back)
             ))?;
         }
     }

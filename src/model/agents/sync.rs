@@ -1,6 +1,6 @@
 //! The conditions under which `sync` can keep its promise: nothing that Quorate delivered is forgotten.
 
-use crate::{AgentSpec, ContainerSpec, MountKind};
+use crate::{AgentSpec, ContainerSpec, MountKind, save::WentBack};
 
 /// The default of `files.logs`.
 const LOGS: &str = "*.log";
@@ -64,6 +64,25 @@ impl AgentSpec {
             Some(listed) => listed.iter().map(String::as_str).collect(),
             None => Vec::from_iter(self.has_default_sync().then_some(LOGS)),
         }
+    }
+
+    /// Whether those patterns are only the default's guess.
+    pub fn has_default_logs(&self) -> bool {
+        self.files.as_ref().is_none_or(|files| files.logs.is_none())
+    }
+
+    /// Describes a replica's start from a save, as a clause whose subject is the replica.
+    pub fn describe_going_back(&self, went_back: WentBack) -> String {
+        let clause = went_back.describe();
+        let logs = self.log_patterns();
+        // Apply stores this in an event. No spec of cluster version 4 has logs.
+        if !went_back.sync || went_back.saved_at.is_none() || logs.is_empty() {
+            return clause;
+        }
+        format!(
+            "{clause}, except the last writes to any logs (`{}`)",
+            logs.join("`, `")
+        )
     }
 
     /// Why the spec cannot have the `sync` that it asks for. Call it after `files` and `sync` have been inherited from the current spec.
@@ -173,6 +192,18 @@ mod tests {
         db.sync = Some(false);
         assert_eq!(db.move_after_seconds(), 0);
         assert_ne!(db.service_id(), id);
+    }
+
+    #[test]
+    fn an_update_keeps_an_empty_list_of_logs_but_not_patterns() {
+        for (logs, inherited) in [(json!([]), vec![]), (json!(["out/**"]), vec!["*.log"])] {
+            let current = spec(json!({"sync_by_default": true, "files": {"logs": logs}}));
+            for mut next in [json!({"files": {}}), json!({"files": {"exclude": ["tmp"]}})].map(spec) {
+                next.sync_by_default = Some(true);
+                next.inherit_files(&current);
+                assert_eq!(next.log_patterns(), inherited);
+            }
+        }
     }
 
     #[test]

@@ -48,7 +48,8 @@ pub struct FilesPolicy {
     #[schema(max_items = 64)]
     pub exclude: Vec<String>,
     /// Files that are saved, but for which `sync` does not hold output, as the patterns of a `.gitignore` file. With `sync_by_default`,
-    /// the default is `["*.log"]`. No pattern matches a log that is named by a number, such as LevelDB's.
+    /// the default is each `*.log` that the program neither maps nor has open for both reading and writing.
+    /// No pattern matches a log that is named by a number, such as LevelDB's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(max_items = 64)]
     pub logs: Option<Vec<String>>,

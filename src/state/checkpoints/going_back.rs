@@ -70,7 +70,11 @@ impl State {
             };
             (used.went_back, used.was_stateless) = (Some(went_back), self.is_stateless(replica));
             self.touch_agent(replica.agent);
-            self.report_loss(replica, &went_back.describe());
+            let what = match self.agent(replica.agent) {
+                Some(agent) => agent.spec.describe_going_back(went_back),
+                None => went_back.describe(),
+            };
+            self.report_loss(replica, &what);
             // This forgets the open directory, and the pool may not have given its dead container up yet.
             let left = used.open_in.and_then(|id| self.containers.get(&id));
             if let Some(left) = left

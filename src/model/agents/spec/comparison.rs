@@ -54,6 +54,7 @@ impl AgentSpec {
             && self.holds_direct_connections() == other.holds_direct_connections()
             && self.holds_job_result() == other.holds_job_result()
             && self.log_patterns() == other.log_patterns()
+            && (self.log_patterns().is_empty() || self.has_default_logs() == other.has_default_logs())
             && self.takes_gateway_calls() == other.takes_gateway_calls()
             // The replicas may be on runners that are too old for any `expose`.
             && self.expose.is_some() == other.expose.is_some()

@@ -53,6 +53,8 @@ pub(crate) struct Usage {
     /// The other files that are open for writing, and so could be mapped for a moment.
     pub open: BTreeSet<u64>,
     pub writers: Vec<Writer>,
+    /// The files that have any shared mapping, or a descriptor for both reading and writing. A logger needs neither.
+    pub read_back: BTreeSet<u64>,
     /// Whether a process cannot be inspected, so that any file may be silent.
     pub is_unknown: bool,
     shims: Vec<i32>,
@@ -146,6 +148,8 @@ impl Usage {
             };
             if access & READ == 0 {
                 writer.position = overwrites_at(&thread.join("fdinfo").join(entry.file_name()));
+            } else {
+                self.read_back.insert(file.ino());
             }
             if access & READ != 0 || writer.position.is_some() {
                 self.writers.push(writer);
@@ -164,6 +168,7 @@ impl Usage {
             if !places.may_have(line.device, line.path.as_ref()) {
                 continue;
             }
+            self.read_back.insert(line.inode);
             let mapping = if line.is_writable {
                 *writable_state.get_or_insert_with(|| match is_asleep(process) {
                     true => Mapping::Idle,

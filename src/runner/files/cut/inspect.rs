@@ -30,6 +30,7 @@ impl Tracker {
         scanner.tick = (!self.file_systems.keeps_pages_writable).then(Tick::now);
         let usage = self.usage.renew(&scanner.roots(), shims);
         let before = mem::replace(&mut self.usage, usage);
+        scanner.classify_logs(&self.usage);
         self.findings.add(&before);
         self.findings.add(&self.usage);
         self.has_silent_files = self.usage.is_unknown || !scanner.watch.is_complete();

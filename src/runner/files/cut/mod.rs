@@ -406,9 +406,10 @@ impl Tracker {
             let is_in_cache = path.parent().is_some_and(|dir| self.scanner.caches.contains(dir));
             (!is_in_cache || decides_cache(path)) && !self.scanner.scope.ignores(path)
         });
-        paths
-            .into_iter()
-            .for_each(|(path, check)| self.scanner.mark(path, check));
+        for (path, check) in paths {
+            self.scanner.note_possible_log(&path);
+            self.scanner.mark(path, check);
+        }
         if let Some(since) = since {
             self.note_write(since);
             self.needs_sweep = true;

@@ -24,6 +24,7 @@ pub(crate) mod image;
 pub(crate) mod index;
 pub(crate) mod listed;
 pub(crate) mod local_checkpoint;
+pub(crate) mod logs;
 pub(crate) mod scope;
 pub(crate) mod volumes;
 pub(crate) mod written;

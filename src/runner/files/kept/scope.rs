@@ -20,6 +20,7 @@ use super::{
     image::{self, ImageDir},
     index::{Index, Original, database_files, is_listed},
     listed::is_alias,
+    logs::{LogUse, LogUses},
     volumes::{self, Volume},
 };
 use crate::{
@@ -54,6 +55,8 @@ pub(crate) struct Scope {
     volumes: Vec<Volume>,
     excluded: Option<Gitignore>,
     logs: Option<Gitignore>,
+    /// `None` if the spec lists its logs, which then need no evidence.
+    pub log_uses: Option<LogUses>,
     /// It is empty if the code is not laid over a bundle, and is then saved as it is.
     index: Index,
     code: Option<Code>,
@@ -92,9 +95,11 @@ impl Scope {
         bundle: impl Fn(BundleId) -> PathBuf,
     ) -> io::Result<Self> {
         let logs = matcher(spec.log_patterns());
+        let log_uses = spec.has_default_logs().then(LogUses::default);
         let Some(policy) = spec.files_policy() else {
             return Ok(Self {
                 logs,
+                log_uses,
                 ..Self::default()
             });
         };
@@ -116,6 +121,7 @@ impl Scope {
             volumes: Volume::all_saved(spec)?,
             excluded: matcher(policy.exclude.iter().map(String::as_str)),
             logs,
+            log_uses,
             code: spec.bundles.as_deref().map(|bundles| Code::of(bundles, bundle)),
             index,
             kept: spec.kept_files().to_vec(),
@@ -236,6 +242,11 @@ impl Scope {
 
     /// Whether a file is one of `files.logs`, for which output does not wait.
     pub(crate) fn is_log(&self, path: &Path) -> bool {
+        let is_used_as_log = |uses: &LogUses| uses.get(path) == Some(LogUse::Log);
+        self.has_log_name(path) && self.log_uses.as_ref().is_none_or(is_used_as_log)
+    }
+
+    pub(crate) fn has_log_name(&self, path: &Path) -> bool {
         let Some(logs) = self.logs.as_ref().filter(|logs| !logs.is_empty()) else {
             return false;
         };

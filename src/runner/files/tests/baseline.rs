@@ -109,10 +109,10 @@ fn a_reader_of_sqlite_needs_no_cut_and_its_database_is_not_read_again() {
     }
 }
 
-#[test]
-fn a_log_is_saved_later_and_holds_no_output() {
-    let mut replica = Replica::new();
-    let spec = json!({"name": "a", "checkpoint": {"directory": true}, "sync_by_default": true});
+/// Starts to track a replica with the default `sync`.
+fn track_with_logs(replica: &mut Replica, files: serde_json::Value) {
+    let spec =
+        json!({"name": "a", "checkpoint": {"directory": true}, "sync_by_default": true, "files": files});
     let scope = Scope::of(
         &serde_json::from_value(spec).unwrap(),
         replica.home.path(),
@@ -126,6 +126,47 @@ fn a_log_is_saved_later_and_holds_no_output() {
         true,
     );
     replica.tracker.urgency = Urgency::HoldsOutput;
+}
+
+#[test]
+fn a_file_that_is_only_named_like_a_log_holds_output() {
+    let append = "fd = os.open('orders.log', os.O_WRONLY | os.O_APPEND)";
+    let update = "fd = os.open('orders.log', os.O_RDWR | os.O_APPEND)";
+    let map = "import mmap; view = libc.mmap(None, c.c_size_t(4096), 1, mmap.MAP_SHARED, os.open('orders.log', 0), c.c_long(0))";
+    let reopen = format!("os.close(fd); {append}");
+    let listed = json!({"keep": false, "logs": ["*.log"]});
+    for (files, steps, is_data) in [
+        (json!(null), vec![append], false),
+        (json!(null), vec![update], true),
+        (json!(null), vec![append, map], true),
+        (json!(null), vec![append, update], true),
+        (json!(null), vec![update, &reopen], true),
+        (listed, vec![update], false),
+    ] {
+        let (mut replica, mut program) = with_mapper();
+        fs::write(replica.path("orders.log"), "").unwrap();
+        replica.chain = Chain::default();
+        track_with_logs(&mut replica, files.clone());
+        assert!(settle(&mut replica));
+        replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
+        for (at, step) in steps.iter().enumerate() {
+            program.ask(&format!("{step}; os.write(fd, b'x')"));
+            // No inspection has seen this descriptor yet.
+            assert!(at > 0 || !files.is_null() || !replica.is_saved(), "{steps:?}");
+            replica.save();
+        }
+        program.ask("os.write(fd, b'x')");
+        assert!(!is_data || !replica.is_saved(), "{steps:?}");
+        replica.save();
+        let saved = fs::read(replica.restore().join("orders.log")).unwrap();
+        assert_eq!(saved.len() == steps.len() + 1, is_data, "{steps:?}");
+    }
+}
+
+#[test]
+fn a_log_is_saved_later_and_holds_no_output() {
+    let mut replica = Replica::new();
+    track_with_logs(&mut replica, json!(null));
     fs::create_dir(replica.path("raft.log")).unwrap();
     let [log, others @ ..] = ["access.log", "000003.log", "raft.log/data"];
     let append = |replica: &Replica, name| {

@@ -75,12 +75,14 @@ function figures(agent, generations, saves) {
  * Reports the latest start of a replica from a save that may lack its last writes.
  * @param {Agent} agent
  */
-function wentBackNotice({ replicas }) {
+function wentBackNotice({ replicas, spec }) {
   const all = replicas.flatMap(({ ordinal, went_back: wentBack }) => (wentBack ? [{ ordinal, ...wentBack }] : []));
   const latest = all.sort((one, other) => other.at - one.at)[0];
   if (!latest) return null;
   const save = latest.saved_at === null ? "an empty state directory" : `its save of ${dateTime(latest.saved_at)}`;
-  const loss = latest.sync ? "It has everything that was acknowledged." : "Any later writes are lost.";
+  const logs = spec.files?.logs ?? (spec.sync_by_default ? ["*.log"] : []);
+  const exception = logs.length ? `, except the last writes to any logs (${logs.join(", ")})` : "";
+  const loss = latest.sync ? `It has everything that was acknowledged${exception}.` : "Any later writes are lost.";
   const text = `: replica ${latest.ordinal} went back to ${save}. ${loss}`;
   return notice(latest.sync ? "info" : "warn", h("span", age(latest.at), text));
 }

@@ -3,20 +3,63 @@
 //! A cut in which any other file has changed reads the logs too. A file that only looks like a log may be a store's journal, which
 //! must not be older than that store's data.
 
-use std::{collections::BTreeMap, mem, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    path::Path,
+    sync::Arc,
+};
 
 use rustix::fs::FileType;
 
 use super::{ScanError, Scanner};
-use crate::files::changes::Check;
+use crate::files::{
+    changes::{Check, usage::Usage},
+    kept::logs::LogUse,
+};
 
 #[derive(Default)]
 pub(super) struct Logs {
     deferred: BTreeMap<Arc<Path>, Check>,
     is_deferring: bool,
+    /// The files with a log's name that were written since the last inspection, and whose use is not known yet.
+    candidates: BTreeSet<Arc<Path>>,
 }
 
 impl Scanner {
+    /// Notes an event of a path, so that the next inspection can tell whether it is a log.
+    pub(crate) fn note_possible_log(&mut self, path: &Arc<Path>) {
+        let uses = self.scope.log_uses.as_ref();
+        if uses.is_some_and(|uses| self.scope.has_log_name(path) && uses.get(path).is_none()) {
+            self.logs.candidates.insert(path.clone());
+        }
+    }
+
+    /// Decides from a new inspection which files are logs.
+    ///
+    /// Only the events from before the inspection count. After a later one, the program may have a descriptor that `usage` lacks.
+    pub(crate) fn classify_logs(&mut self, usage: &Usage) {
+        let scope = self.scope.clone();
+        let Some(uses) = &scope.log_uses else { return };
+        for path in mem::take(&mut self.logs.candidates) {
+            // The file may not have been read yet, and then has no known inode.
+            if let Some((FileType::RegularFile, stat)) = self.stat_of(&path) {
+                if usage.read_back.contains(&stat.st_ino) {
+                    uses.set(&path, LogUse::Data);
+                } else if !usage.is_unknown {
+                    uses.set(&path, LogUse::Log);
+                }
+            }
+        }
+        let names = Vec::from_iter(usage.read_back.iter().flat_map(|inode| self.names_of(*inode)));
+        for path in names.into_iter().filter(|path| scope.has_log_name(path)) {
+            uses.set(&path, LogUse::Data);
+            if let Some(check) = self.logs.deferred.remove(&path) {
+                self.mark(path, check);
+            }
+        }
+    }
+
     /// Decides whether scans skip logs. If not, the next one reads those that were skipped.
     pub(crate) fn defer_logs(&mut self, is_deferring: bool) {
         self.logs.is_deferring = is_deferring;
