@@ -30,9 +30,19 @@ impl AgentSpec {
         self.has_default_sync() && self.container.as_deref().is_some_and(is_reachable) && self.is_sync()
     }
 
-    /// Whether a job's success is reported only after a save. The job runs again if that save is interrupted, and would repeat its
-    /// effects outside, so this is not part of the default.
+    /// Whether the connections to the ports that it publishes on its machine should wait for saves. That needs a runner with a firewall.
+    pub fn holds_published_ports(&self) -> bool {
+        !self.published().is_empty() && self.is_sync()
+    }
+
+    /// Whether a job's success is reported only after a save.
     pub fn holds_job_result(&self) -> bool {
+        self.is_job() && self.is_sync()
+    }
+
+    /// Whether a job runs again if that save is interrupted. It would repeat its effects outside, so by default its outcome is unknown
+    /// instead.
+    pub fn repeats_unsaved_job(&self) -> bool {
         self.is_job() && self.sync == Some(true)
     }
 
