@@ -91,8 +91,8 @@ groups:
         labels: {severity: critical}
         annotations:
           check: firewalls
-          summary: "A runner cannot close its agents' ports."
-          description: "`quorate cluster health` names the container, and its runner's log has the cause."
+          summary: "A runner cannot close its agents' ports, or hold a service's connections."
+          description: "`quorate cluster health` names the container or the service, and the log that has the cause."
 
       - alert: QuorateLinkBroken
         expr: max by (job) (quorate_health_problems{check="links"} unless on (job, instance) quorate_has_quorum == 0) > 0

@@ -23,6 +23,12 @@ fn a_runner_without_the_firewall_reports_open_ports() {
 }
 
 #[test]
+#[ignore = "make test-system: needs root, nftables"]
+fn a_published_port_waits_for_saves() {
+    run("test_published");
+}
+
+#[test]
 #[ignore = "make test-system: needs root"]
 fn only_an_agents_own_listener_is_served() {
     run("test_machines.Listeners");

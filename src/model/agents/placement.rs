@@ -89,6 +89,9 @@ pub struct Replica {
     /// Whether a job has failed only because its result is not known.
     #[serde(default)]
     pub outcome_unknown: bool,
+    /// Whether the direct connections to its latest process waited for saves, if its runner has reported that.
+    #[serde(default)]
+    pub is_relayed: Option<bool>,
 }
 
 named!(
@@ -107,7 +110,8 @@ named!(
         "earlier_restarts",
         "restarted_at",
         "attempts",
-        "outcome_unknown"
+        "outcome_unknown",
+        "is_relayed"
     ]
 );
 
@@ -118,6 +122,7 @@ impl Replica {
             epoch: self.epoch,
             previous: self.previous,
             asleep: self.asleep,
+            is_relayed: self.is_relayed,
             waiting_since: now,
             ..Self::default()
         };

@@ -56,14 +56,14 @@ impl AgentSpec {
 
     /// Whether its last save certainly has everything that it has acknowledged. Otherwise its disk may have the only copy.
     ///
-    /// A port that is published on a machine is not held. Neither is UDP, or a container on an engine that cannot run the relay. And a
-    /// program that serves nobody, such as a bot, acknowledges its work on connections of its own.
-    pub fn saves_all_acknowledged(&self) -> bool {
+    /// `is_relayed` says whether its runner holds the ports that it publishes on its machine. A service's UDP traffic is never held. And
+    /// a program that serves nobody, such as a bot, acknowledges its work on connections of its own.
+    pub fn saves_all_acknowledged(&self, is_relayed: bool) -> bool {
         let serves = self.expose.is_some() || !self.ports.is_empty() || self.keyed || self.mailbox.is_some();
         // Apply calls this, so the result must not change for a spec of cluster version 4.
         self.is_sync()
             && (serves || self.sync.is_some())
-            && self.published().is_empty()
+            && (is_relayed || self.published().is_empty())
             && !self.holds_direct_connections()
     }
 
@@ -182,14 +182,14 @@ mod tests {
             spec
         };
         let new = created(json!({}));
-        assert!(new.is_sync() && !new.saves_all_acknowledged());
-        assert!(created(json!({"expose": {}})).saves_all_acknowledged());
+        assert!(new.is_sync() && !new.saves_all_acknowledged(true));
+        assert!(created(json!({"expose": {}})).saves_all_acknowledged(false));
         assert_eq!(new.log_patterns(), ["*.log"]);
         assert!(!created(json!({"sync": false})).is_sync());
         assert!(created(json!({"files": {"logs": []}})).log_patterns().is_empty());
         assert!(spec(json!({"sync": true, "files": {}})).log_patterns().is_empty());
         let published = created(json!({"ports": [80], "publish": [80]}));
-        assert!(published.is_sync() && !published.saves_all_acknowledged());
+        assert!(published.saves_all_acknowledged(true) && !published.saves_all_acknowledged(false));
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub struct FilesPolicy {
     pub exclude_volumes: Vec<String>,
     /// How long a replica waits for the engine with its volumes before its project moves to another one. If any of the project's
     /// agents with volumes has 0, the project waits for an admin. The default is 300 if `sync` holds the agent's direct
-    /// connections, and otherwise 0.
+    /// connections, and otherwise 0, as it is if the engine could not install the rules for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 31536000)]
     pub move_after_seconds: Option<u32>,

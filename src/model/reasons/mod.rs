@@ -37,6 +37,9 @@ pub struct StatusDetails {
     /// What the user should know about the kept files, such as those that a deploy has replaced.
     #[serde(default)]
     pub files_notes: Vec<String>,
+    /// Whether the direct connections to the running process wait for saves. It is `None` if its spec does not ask for that.
+    #[serde(default)]
+    pub is_relayed: Option<bool>,
     /// Whether the placement is stopping only because its emergency stop was resumed before its process had exited.
     #[serde(default)]
     pub resumed_while_stopping: bool,
@@ -53,6 +56,7 @@ named!(
         "last_exit",
         "not_listening",
         "files_notes",
+        "is_relayed",
         "resumed_while_stopping",
         "from_text"
     ]
@@ -77,6 +81,7 @@ impl StatusDetails {
             last_exit: self.last_exit,
             not_listening: self.not_listening,
             files_notes: notes.filter(|note| !note.is_empty()).collect(),
+            is_relayed: self.is_relayed,
             resumed_while_stopping: false,
             from_text: false,
         }

@@ -130,7 +130,10 @@ impl Lifecycle<'_> {
             self.setup
                 .links
                 .serve(facilities.clone(), (actor.id, lease.clone()), &gate, over.clone());
-        let relayed = self.setup.relay.serve(gate.clone(), lease.clone(), over.clone());
+        let relayed =
+            self.setup
+                .relay
+                .serve(facilities, &endpoint, gate.clone(), lease.clone(), over.clone());
         let api = AgentApi {
             endpoint: endpoint.clone(),
             hub: AgentHub::new(
@@ -200,6 +203,7 @@ impl Lifecycle<'_> {
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
         let mut unsaved = self.actor.files.status.unsaved.subscribe();
         let mut link_problems = self.setup.links.problems.subscribe();
+        let mut relay_status = self.setup.relay.status.subscribe();
         let mut foreign_listener = endpoint.foreign_listener.subscribe();
         let (mut orders, mut asked) = (self.actor.orders.clone(), Instant::now());
         loop {
@@ -223,6 +227,7 @@ impl Lifecycle<'_> {
                 _ = orders.changed() => {}
                 _ = unsaved.changed() => {}
                 _ = link_problems.changed() => {}
+                _ = relay_status.changed() => {}
                 _ = foreign_listener.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {

@@ -312,8 +312,8 @@ impl Setup {
             .firewall
             .guard(spec, &self.ownership, has_own_user, ports);
         self.firewall_rules = rules.map_err(failed)?;
-        self.relay =
-            Relay::open(spec).map_err(|error| format!("cannot hold its direct connections: {error}"))?;
+        self.relay = Relay::open(spec, self.firewall_rules.as_deref())
+            .map_err(|error| format!("cannot hold its direct connections: {error}"))?;
         Ok(())
     }
 
@@ -326,6 +326,8 @@ impl Setup {
         if !gpus.is_empty() {
             reason.add(format!("GPU {}", gpus::devices(gpus)));
         }
+        let relay = self.relay.status.borrow().clone();
+        reason.details.is_relayed = relay.is_relayed;
         if with_notes {
             self.links
                 .problems
@@ -333,7 +335,7 @@ impl Setup {
                 .values()
                 .take(1)
                 .for_each(|problem| reason.add(problem));
-            self.relay.problem.iter().for_each(|problem| reason.add(*problem));
+            relay.problem.iter().for_each(|problem| reason.add(problem));
             self.notes.iter().for_each(|note| reason.add_files_note(note));
         }
         for (key, version) in inputs {

@@ -77,7 +77,8 @@ pub(crate) struct ReplicaFiles {
 
 impl ReplicaFiles {
     pub(crate) fn new(assignment: &Arc<Assignment>) -> Self {
-        let status = Arc::new(SaveStatus::new(assignment.orders.clone()));
+        let can_relay = assignment.context.facilities.firewall.can_relay;
+        let status = Arc::new(SaveStatus::new(assignment.orders.clone(), can_relay));
         // Its lock keeps a cut apart from each change that the runner makes to the directory.
         let saver = Arc::new(Mutex::new(Saver::default()));
         let checkpoint = Arc::new(CheckpointFile::new(assignment, status.clone(), saver.clone()));

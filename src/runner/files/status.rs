@@ -26,6 +26,8 @@ struct Known {
 /// Shared by everything that saves or restores a placement's files.
 pub(crate) struct SaveStatus {
     orders: watch::Receiver<DesiredPlacement>,
+    /// Whether this runner holds the connections to published ports.
+    can_relay: bool,
     known: Mutex<Known>,
     /// Why the last save of the state directory failed.
     pub unsaved: watch::Sender<Option<String>>,
@@ -33,10 +35,11 @@ pub(crate) struct SaveStatus {
 }
 
 impl SaveStatus {
-    pub(crate) fn new(orders: watch::Receiver<DesiredPlacement>) -> Self {
+    pub(crate) fn new(orders: watch::Receiver<DesiredPlacement>, can_relay: bool) -> Self {
         let unsaved = watch::Sender::default();
         Self {
             orders,
+            can_relay,
             known: Mutex::default(),
             barrier: Mutex::new(Barrier::new(unsaved.clone())),
             unsaved,
@@ -124,6 +127,6 @@ impl SaveStatus {
     /// With `sync` the save is the safer copy: it has all that was delivered, while a power cut can tear a file that the program
     /// rewrites without `fsync`. Output then need not wait for the local disk either.
     pub(crate) fn keeps_through_reboots(&self) -> bool {
-        !self.orders.borrow().spec.saves_all_acknowledged()
+        !self.orders.borrow().spec.saves_all_acknowledged(self.can_relay)
     }
 }

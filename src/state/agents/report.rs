@@ -32,6 +32,7 @@ impl State {
         if let Some((known, _)) = &reported {
             self.count_restarts(known, report);
             self.note_unknown_outcome(known, report);
+            self.note_relay(known, report);
         }
         let failure = reported
             .as_ref()

@@ -127,9 +127,10 @@ impl State {
         let active = self.active(replica).filter(|_| is_writing);
         let open_in = active.map(|one| one.container);
         let spec = active.and_then(|one| self.spec_of(one));
+        let is_relayed = self.is_relayed(replica) == Some(true);
         let sync_save = self
             .checkpoint(replica)
-            .filter(|_| spec.is_some_and(|spec| spec.saves_all_acknowledged()))
+            .filter(|_| spec.is_some_and(|spec| spec.saves_all_acknowledged(is_relayed)))
             .map(|latest| latest.version);
         let used = self.directory_use(replica);
         if (used.open_in, used.sync_save) != (open_in, sync_save) {

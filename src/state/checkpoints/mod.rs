@@ -10,6 +10,7 @@ mod holders;
 pub(super) mod inline;
 mod lost_blobs;
 mod reboots;
+mod relays;
 mod restore;
 pub(super) mod restore_points;
 pub(super) mod saves;

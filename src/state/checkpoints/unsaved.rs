@@ -44,6 +44,7 @@ impl State {
     pub(crate) fn note_start(&mut self, replica: ReplicaId, container: ContainerId) {
         self.restore_checkpoint(replica);
         self.set_awaits_reboot(replica, false);
+        self.forget_relay(replica);
         self.note_release(replica.agent, container);
         if let Some(kept) = self
             .unsaved

@@ -93,8 +93,16 @@ impl State {
                             delay.as_secs()
                         )
                     });
+                    let mut agents = self.project_agents(project).into_iter();
+                    let risk = agents.find(|agent| self.stays_without_relay(agent)).map(|agent| {
+                        format!(
+                            ", and the saves of `{}` may lack confirmed writes",
+                            agent.spec.name
+                        )
+                    });
+                    let risk = risk.unwrap_or_default();
                     return Some(Err(format!(
-                        "the volumes of project `{project}` are on engine `{name}`, which {problem}: {remedy}, {}or have an admin \
+                        "the volumes of project `{project}` are on engine `{name}`, which {problem}{risk}: {remedy}, {}or have an admin \
                          start the project from its last saves with `quorate pool projects {project} --move-to ENGINE`",
                         wait.unwrap_or_default()
                     )));

@@ -199,9 +199,18 @@ impl State {
         let following = self.following(&self.project_agents(project));
         let longest = following.iter().try_fold(0, |longest, (agent, _)| {
             let own = agent.spec.move_after_seconds();
-            (own > 0).then_some(own.max(longest))
+            (own > 0 && !self.stays_without_relay(agent)).then_some(own.max(longest))
         });
         Some(Duration::from_secs(longest?.into()))
+    }
+
+    /// The default move relies on saves that have every confirmed write. A time that the spec states accepts a loss.
+    pub fn stays_without_relay(&self, agent: &Agent) -> bool {
+        let stated = agent
+            .spec
+            .files_policy()
+            .and_then(|files| files.move_after_seconds);
+        stated.is_none() && self.lacks_relay(agent) && self.has_saved_volumes(agent)
     }
 
     /// If a pool's agent is down because of the engine with its volumes, or that is drained: after how long its project moves.

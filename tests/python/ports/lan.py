@@ -187,6 +187,10 @@ class Lan:
     def replica(self, agent: str) -> dict[str, Any]:
         return self.get("agent", "get", agent)["replicas"][0]
 
+    def saves(self, agent: str) -> list[int]:
+        """The versions of its saves."""
+        return [one["version"] for one in self.get("agent", "checkpoint", "ls", agent)["items"]]
+
     def container_of(self, agent: str) -> str:
         return self.replica(agent)["container_name"]
 

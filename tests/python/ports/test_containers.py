@@ -106,6 +106,23 @@ class Containers(ProbeTest):
                 self.assert_reaches(caller, outer, [], [DECLARED, UNDECLARED])
                 self.assert_reaches(caller, [self.box.ipv4], [9003], [9003, *PORTS])
 
+    def test_a_service_is_held_on_ipv6(self) -> None:
+        self.lan.cli("pool", "images", "--grant=image-user")
+        # It has a volume, and so `sync`. Each request is a write, and it saves by itself only once an hour.
+        script = "cd /data; echo db >index.html; exec busybox httpd -f -vv -p 8001 2>>requests"
+        hourly = {"checkpoint": {"every_seconds": 3600}}
+        db = {"command": ["busybox", "sh", "-c", script], "volumes": ["/data"], "x-quorate": hourly}
+        self.apply("bank", db=db, app={"command": SLEEP})
+        self.lan.wait_for("bank-db")
+        # A project's own network has no IPv6.
+        must(*self.docker, "network", "connect", "bridge", self.lan.container_of("bank-db"))
+        (ipv6,) = [one for one in self.addresses("bank-db") if ":" in one]
+        before = self.lan.saves("bank-db")
+        self.assert_reaches(self.stranger, [ipv6], [DECLARED], [DECLARED])
+        self.assertNotEqual(self.lan.saves("bank-db"), before)
+        client = must(*self.docker, "inspect", "--format={{.NetworkSettings.Networks.bridge.GlobalIPv6Address}}", "stranger")
+        self.assertIn(f"[{client}]", must(*self.agent("bank-db"), "busybox", "cat", "/data/requests"))
+
     def apply(self, project: str, **services: dict[str, Any]) -> None:
         for service in services.values():
             service["image"] = "tools"

@@ -5,7 +5,7 @@ use crate::{
     agents::reasons::Reasons,
     api_types::Check,
     cluster::health::{MAX_LISTED, lines},
-    model::{Container, ContainerState, FirewallState, ReplicaId, text::without_output},
+    model::{Agent, Container, ContainerState, FirewallState, ReplicaId, text::without_output},
     state::State,
     views,
 };
@@ -71,6 +71,10 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
             state.container(*id)?.name
         ))
     });
+    let relays = problems
+        .relays
+        .iter()
+        .filter_map(|id| Some(describe_missing_relay(state, state.agent(*id)?)));
     let links = problems.links.iter().filter_map(|link| {
         Some(format!(
             "the link from `{}` to `{}` fails: {}",
@@ -88,7 +92,12 @@ pub(super) fn all(state: &State, problems: &Problems, scheduled: usize) -> Vec<C
         listed("retries", problems.retries.len(), retries, None),
         listed("pools", problems.pools.len(), pools, None),
         listed("disks", problems.disks.len(), disks, None),
-        listed("firewalls", problems.firewalls.len(), firewalls, None),
+        listed(
+            "firewalls",
+            problems.firewalls.len() + problems.relays.len(),
+            firewalls.chain(relays),
+            None,
+        ),
         listed("links", problems.links.len(), links, None),
     ]
     .concat()
@@ -102,6 +111,19 @@ fn listed(
 ) -> Vec<Check> {
     let more = (total > MAX_LISTED).then(|| format!("and {} more", total - MAX_LISTED));
     lines(name, details.take(MAX_LISTED).chain(more), well)
+}
+
+fn describe_missing_relay(state: &State, agent: &Agent) -> String {
+    let name = &agent.spec.name;
+    let stays = if state.stays_without_relay(agent) {
+        ", so its project does not move by itself"
+    } else {
+        ""
+    };
+    format!(
+        "agent `{name}` confirms writes that are not saved yet{stays}: its container lacks the nftables table `inet quorate_relay`; \
+         fix the cause in the leader's log and restart the container, or accept that with `quorate agent update {name} --sync=false`"
+    )
 }
 
 pub(super) fn has_failed_firewall(container: &Container) -> bool {

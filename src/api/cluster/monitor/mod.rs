@@ -57,6 +57,8 @@ pub(super) struct Problems {
     pools: Vec<PoolId>,
     disks: Vec<ContainerId>,
     firewalls: Vec<ContainerId>,
+    /// The services whose direct connections are not held. They fail the check `firewalls` too.
+    relays: Vec<AgentId>,
     links: Vec<AgentLink>,
 }
 
@@ -125,6 +127,7 @@ impl Tracker {
                 .filter(|one| checks::has_failed_firewall(one))
                 .map(|one| one.id)
                 .collect(),
+            relays: state.services_without_relay().into_iter().collect(),
             links: agent_links(state)
                 .filter(|link| link.problem.is_some() && is_running(&link.from))
                 .collect(),
@@ -188,7 +191,7 @@ impl Monitor {
             ("retries", problems.retries.len()),
             ("pools", problems.pools.len()),
             ("disks", problems.disks.len()),
-            ("firewalls", problems.firewalls.len()),
+            ("firewalls", problems.firewalls.len() + problems.relays.len()),
             ("links", problems.links.len()),
             ("engines", engines.count()),
             ("clocks", clocks.count()),

@@ -108,7 +108,9 @@ impl Marker {
                 agent: order.spec.name.clone(),
             }),
             layout: layout_of(order),
-            is_held: order.spec.saves_all_acknowledged(),
+            is_held: order
+                .spec
+                .saves_all_acknowledged(assignment.context.facilities.firewall.can_relay),
             ..Self::default()
         }
     }

@@ -47,10 +47,18 @@ pub(super) enum Command {
     Reserve = 10,
     /// Exempts a user from `Reserve`.
     Join = 11,
+    /// Does nothing, and so shows that the table can redirect connections.
+    CheckRedirects = 12,
+    /// Redirects the connections to a port. The datagram's source port is their new destination.
+    Redirect = 13,
+    /// Undoes `Redirect`.
+    EndRedirect = 14,
+    /// Exempts a user from `Redirect`.
+    Own = 15,
 }
 
 impl Command {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const FOR_FILTERS: [Self; 11] = [
         Self::Check,
         Self::Close,
         Self::Open,
@@ -63,6 +71,8 @@ impl Command {
         Self::Reserve,
         Self::Join,
     ];
+    pub(super) const FOR_REDIRECTS: [Self; 4] =
+        [Self::CheckRedirects, Self::Redirect, Self::EndRedirect, Self::Own];
 
     pub(super) fn address(self) -> Ipv4Addr {
         command_address(self as u8)
@@ -81,11 +91,16 @@ pub(super) struct Sender(UdpSocket);
 impl Sender {
     /// The caller must be root.
     pub(super) fn of(user: u32) -> io::Result<Self> {
+        Self::on_port(user, 0)
+    }
+
+    /// The same, for commands that have this source port.
+    pub(super) fn on_port(user: u32, port: u16) -> io::Result<Self> {
         // These ids belong to this thread alone. Changing them resets the flag that keeps the process from dumping core.
         let is_dumpable = get_dumpable()?;
         let group = setfsgid(Gid::from_raw(0));
         let own = setfsuid(Uid::from_raw(user));
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
         setfsuid(own);
         setfsgid(group);
         set_dumpable(is_dumpable)?;

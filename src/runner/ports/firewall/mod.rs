@@ -4,6 +4,7 @@
 //! restores the table if it was deleted, and lists the ports that replicas listen on. [`table`] explains the rules.
 
 mod commands;
+mod redirects;
 mod table;
 
 use std::{
@@ -17,7 +18,7 @@ use caps::{CapSet, Capability};
 use tokio::{sync::watch, time::sleep};
 
 use self::commands::{Command, NO_PORT, Sender};
-pub(super) use self::table::install;
+pub(super) use self::{redirects::Redirects, table::install};
 use super::{ownership::Ownership, sockets};
 use crate::{
     blocking,
@@ -35,6 +36,8 @@ pub(crate) struct Firewall {
     /// `None` if this runner closes no ports.
     root: Option<Sender>,
     may_install: bool,
+    /// Whether published ports can wait for saves. It never changes, because the saves of a process rely on it from their start.
+    pub can_relay: bool,
     shared: Mutex<Shared>,
 }
 
@@ -49,12 +52,16 @@ struct Shared {
 /// The rules of one process. They are in effect until this is dropped.
 pub(crate) struct ReplicaRules {
     sender: Sender,
+    user: u32,
     ownership: Ownership,
     /// Whether only this replica has its user.
     has_own_user: bool,
     is_closed: bool,
     ports: Vec<u16>,
+    /// The published ports that are open.
     published: Vec<u16>,
+    /// Those that are closed, because their callers go through the relay.
+    relayed: Vec<u16>,
     /// Those of `ports` on which another program was listening when the process started.
     taken: Vec<u16>,
 }
@@ -74,6 +81,15 @@ impl LinkRule {
 }
 
 impl ReplicaRules {
+    pub(super) fn needs_relay(&self) -> bool {
+        !self.relayed.is_empty()
+    }
+
+    /// Prepares to redirect the published ports to a relay that listens on this port.
+    pub(super) fn redirects_to(&self, relay: u16) -> io::Result<Redirects> {
+        Redirects::new(self.user, self.relayed.clone(), relay)
+    }
+
     /// Returns whether the table has confirmed all of them.
     fn apply(&self) -> bool {
         let of_port = |port: &u16| match (self.published.contains(port), self.has_own_user) {
@@ -121,13 +137,17 @@ impl Firewall {
             (true, false) => (FirewallState::Disabled, None),
             (true, true) => (FirewallState::Unavailable, Sender::of(0).ok()),
         };
-        let firewall = Self {
+        let mut firewall = Self {
             state: watch::Sender::new(state),
             root,
             may_install: caps::has_cap(None, CapSet::Effective, Capability::CAP_NET_ADMIN).unwrap_or(false),
+            can_relay: false,
             shared: Mutex::default(),
         };
         firewall.restore();
+        let can_redirect =
+            |root: &Sender| root.reaches_table() && root.send(Command::CheckRedirects, NO_PORT);
+        firewall.can_relay = firewall.root.as_ref().is_some_and(can_redirect);
         let gap = firewall.state.borrow().gap();
         gap.inspect(|why| tracing::info!(why, "the ports of this container's agents are open"));
         firewall
@@ -166,14 +186,18 @@ impl Firewall {
         };
         let is_earlier = |socket: &sockets::Socket| ownership.earlier.contains(&socket.inode);
         let is_taken = |port: &u16| sockets::listeners(*port).iter().any(is_earlier);
+        let is_relayed = self.can_relay && spec.holds_published_ports();
+        let (relayed, published) = spec.published().iter().copied().partition(|_| is_relayed);
         let rules = Arc::new(ReplicaRules {
             sender: Sender::of(user)?,
+            user,
             ownership: ownership.clone(),
             has_own_user,
             is_closed: spec.closes_ports(),
             taken: ports.iter().copied().filter(is_taken).collect(),
             ports,
-            published: spec.published().to_vec(),
+            published,
+            relayed,
         });
         self.lock().replicas.push(Arc::downgrade(&rules));
         if root.reaches_table() && rules.apply() {

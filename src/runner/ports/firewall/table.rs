@@ -17,27 +17,29 @@ use std::{
 use netlink_bindings::nftables::{CtKeys, MetaKeys, PayloadBase};
 use nix::libc;
 
-use super::commands::{COMMAND_NETWORK, Command};
+use super::{
+    commands::{COMMAND_NETWORK, Command},
+    redirects::{self, OWNERS, RELAY_PORTS, RELAYS},
+};
 use crate::{
     model::BRIDGE_PREFIX,
     ports::{
         conditions::{
             ACK, ADDRESS, STATUS_DNAT, SYN, family, handshake, has_bit, ipv4, is, loopback, protocol, tcp,
         },
-        netlink::{self, Chain, Field, Set, Step, USER_TYPE},
+        netlink::{self, Chain, Field, PORT_TYPE, Set, Step, USER_TYPE},
     },
 };
 
 const MARK_TYPE: u32 = 19;
-const PORT_TYPE: u32 = 13;
 
 /// How long a published port stays open, and a shared user's stays closed, without a runner.
 const WITHOUT_RUNNER: Option<Duration> = Some(Duration::from_secs(600));
 
 /// How long a port counts as held after it was last seen.
-const UNTIL_NEXT_SCAN: Option<Duration> = Some(Duration::from_secs(3));
+pub(super) const UNTIL_NEXT_SCAN: Option<Duration> = Some(Duration::from_secs(3));
 
-const fn set(name: &'static CStr, key: &'static [u32], timeout: Option<Duration>) -> Set {
+pub(super) const fn set(name: &'static CStr, key: &'static [u32], timeout: Option<Duration>) -> Set {
     let key_bytes = match key {
         [PORT_TYPE] => 2,
         _ => 4 * key.len() as u32,
@@ -47,6 +49,7 @@ const fn set(name: &'static CStr, key: &'static [u32], timeout: Option<Duration>
         key,
         key_bytes,
         timeout,
+        is_map: false,
     }
 }
 
@@ -66,14 +69,14 @@ static HOLDERS: Set = set(c"holders", &[MARK_TYPE, PORT_TYPE], UNTIL_NEXT_SCAN);
 static LINKS: Set = set(c"links", &[PORT_TYPE], UNTIL_NEXT_SCAN);
 static LINKED: Set = set(c"linked", &[USER_TYPE, PORT_TYPE], UNTIL_NEXT_SCAN);
 
-const USER: Field = Field::Meta(MetaKeys::Skuid);
-const MARK: Field = Field::Connection(CtKeys::Mark);
-const SOURCE_PORT: Field = Field::Header(PayloadBase::TransportHeader, 0, 2);
-const PORT: Field = Field::Header(PayloadBase::TransportHeader, 2, 2);
+pub(super) const USER: Field = Field::Meta(MetaKeys::Skuid);
+pub(super) const MARK: Field = Field::Connection(CtKeys::Mark);
+pub(super) const SOURCE_PORT: Field = Field::Header(PayloadBase::TransportHeader, 0, 2);
+pub(super) const PORT: Field = Field::Header(PayloadBase::TransportHeader, 2, 2);
 const ADDRESS_V6: Field = Field::Header(PayloadBase::NetworkHeader, 24, 16);
 
 /// The mark of root's connections: "quor". Zero is the mark of all other hosts.
-const ROOT: u32 = 0x7175_6f72;
+pub(super) const ROOT: u32 = 0x7175_6f72;
 
 const STATE_UNTRACKED: u32 = 1 << 6;
 
@@ -97,7 +100,7 @@ fn command(command: Command) -> Vec<Step> {
     let own = || [Step::MarkWith(USER), Step::Add(&OWN, vec![USER, MARK])];
     let agent = || [&own()[..], &[Step::Add(&AGENTS, vec![USER])]].concat();
     let effect = match command {
-        Command::Check => vec![],
+        Command::Check | Command::CheckRedirects => vec![],
         Command::Close => [agent(), vec![Step::Add(&CLOSED, vec![USER])]].concat(),
         Command::Open => [agent(), vec![Step::Remove(&CLOSED, vec![USER])]].concat(),
         Command::Publish => vec![Step::Add(&PUBLISHED, vec![USER, PORT])],
@@ -108,10 +111,18 @@ fn command(command: Command) -> Vec<Step> {
         ],
         Command::Admit => vec![Step::MarkWith(USER), Step::Add(&HOLDERS, vec![MARK, PORT])],
         Command::Join => vec![Step::Add(&LINKED, vec![USER, PORT])],
+        Command::Own => vec![Step::Add(&OWNERS, vec![USER, PORT])],
         // These affect every user, so only root may send them.
         Command::Hold => vec![is(USER, 0), Step::Add(&HELD, vec![PORT])],
         Command::Reserve => vec![is(USER, 0), Step::Add(&LINKS, vec![PORT])],
         Command::Release => vec![is(USER, 0), Step::Remove(&HELD, vec![PORT])],
+        Command::Redirect => vec![
+            is(USER, 0),
+            Step::Add(&OWNERS, vec![USER, PORT]),
+            Step::Add(&RELAY_PORTS, vec![SOURCE_PORT]),
+            Step::Add(&RELAYS, vec![PORT, SOURCE_PORT]),
+        ],
+        Command::EndRedirect => vec![is(USER, 0), Step::Remove(&RELAYS, vec![PORT, SOURCE_PORT])],
     };
     let address = Step::Is(ADDRESS, command.address().octets().into());
     [
@@ -127,7 +138,12 @@ fn command(command: Command) -> Vec<Step> {
 /// # Errors
 /// The kernel's.
 pub(crate) fn install() -> io::Result<()> {
-    let chain = |name, hook, rules| Chain { name, hook, rules };
+    // A kernel without the modules for NAT must still close the ports.
+    install_with(true).or_else(|_| install_with(false))
+}
+
+fn install_with(has_redirects: bool) -> io::Result<()> {
+    let chain = Chain::new;
     let to_link = |family: Step, address: Step| {
         let is_foreign = Step::NotIn(&LINKED, vec![USER, PORT]);
         vec![
@@ -149,7 +165,7 @@ pub(crate) fn install() -> io::Result<()> {
         vec![Step::In(&AGENTS, vec![USER]), Step::MarkWith(USER)],
         vec![tcp(), Step::In(&DECLARED, vec![USER, PORT]), Step::MarkWith(USER)],
     ];
-    let answer = vec![
+    let mut answer = vec![
         vec![is(MARK, ROOT), Step::Return],
         vec![Step::In(&OWN, vec![USER, MARK]), Step::Return],
         vec![tcp(), Step::In(&PUBLISHED, vec![USER, SOURCE_PORT]), Step::Return],
@@ -191,17 +207,25 @@ pub(crate) fn install() -> io::Result<()> {
         Step::In(&HELD, vec![PORT]),
         Step::Jump(c"refuse"),
     ]];
-    let chains = [
-        chain(c"command", None, Command::ALL.map(command).into()),
+    let mut commands = Vec::from(Command::FOR_FILTERS.map(command));
+    let mut sets = vec![
+        &AGENTS, &CLOSED, &OWN, &PUBLISHED, &DECLARED, &HELD, &HOLDERS, &LINKS, &LINKED,
+    ];
+    let mut chains = Vec::new();
+    if has_redirects {
+        commands.extend(Command::FOR_REDIRECTS.map(command));
+        answer.insert(0, redirects::refuse_impostor());
+        sets.extend([&RELAYS, &RELAY_PORTS, &OWNERS]);
+        chains.extend(redirects::chains());
+    }
+    chains.extend([
+        chain(c"command", None, commands),
         chain(c"call", None, call),
         chain(c"answer", None, answer),
         chain(c"refuse", None, refuse),
         chain(c"output", Some(libc::NF_INET_LOCAL_OUT), output),
         chain(c"forward", Some(libc::NF_INET_FORWARD), forward),
         chain(c"input", Some(libc::NF_INET_LOCAL_IN), input),
-    ];
-    let sets = [
-        &AGENTS, &CLOSED, &OWN, &PUBLISHED, &DECLARED, &HELD, &HOLDERS, &LINKS, &LINKED,
-    ];
+    ]);
     netlink::install(c"quorate", &sets, &chains)
 }

@@ -1,8 +1,11 @@
-//! Holds the direct connections to a service with `sync`: those of its project's other services, and those to its published ports.
+//! Holds the direct connections to a replica with `sync`: those to its published ports, and those of its project's other services.
 //!
-//! A database then confirms a commit to its client only when the commit is saved. The service has its container to itself, so
-//! [`table`] redirects all of that container's incoming TCP connections to this relay, which connects to the server.
+//! A database then confirms a commit to its client only when the commit is saved. An nftables table redirects the connections to this
+//! relay, which connects to the server. For a service with a container of its own, [`table`] redirects all of them. On a machine,
+//! the firewall redirects the [`published`] ports.
 
+mod published;
+pub(super) mod swap;
 mod table;
 
 use std::{
@@ -13,19 +16,21 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
-use nix::sys::socket::{getsockopt, setsockopt, sockopt};
+use futures::future::{join, join_all};
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
-    sync::Semaphore,
+    sync::{Notify, Semaphore, watch},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::table::install;
+use self::{published::Published, swap::Route};
+use super::firewall::{Redirects, ReplicaRules};
 use crate::{
-    files::sync::Gate, http::proxy::splice_direct, liveness::lease::Lease, model::AgentSpec,
-    task::spawn_boxed, wire::RelayedTcp,
+    agents::context::RunnerServices, files::sync::Gate, http::proxy::splice_direct, liveness::lease::Lease,
+    model::AgentSpec, streams::proxy::Endpoint, task::spawn_boxed, wire::RelayedTcp,
 };
 
 /// Each takes two of the runner's 16,384 open files.
@@ -39,56 +44,120 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const UNHELD: &str = "its direct connections do not wait for saves, because its container lacks the nftables table `inet quorate_relay` (the leader's log has the cause)";
 
+/// How often a port is chosen that then turns out to be taken for IPv6 or UDP.
+const PORT_ATTEMPTS: usize = 16;
+
+/// What a replica's report says about its direct connections.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Status {
+    /// Whether they wait for saves. It is `None` if the spec does not ask for that.
+    pub is_relayed: Option<bool>,
+    /// A clause for the replica's reason.
+    pub problem: Option<String>,
+}
+
+impl Status {
+    fn held() -> Self {
+        Self {
+            is_relayed: Some(true),
+            problem: None,
+        }
+    }
+
+    fn unheld(why: &str) -> Self {
+        Self {
+            is_relayed: Some(false),
+            problem: Some(why.into()),
+        }
+    }
+}
+
 /// The listeners for one process. There are none unless its connections are held.
 #[derive(Default)]
 pub(crate) struct Relay {
     listeners: Vec<TcpListener>,
-    /// A clause for the replica's reason.
-    pub problem: Option<&'static str>,
+    redirects: Option<Redirects>,
+    pub status: watch::Sender<Status>,
 }
 
-fn listen(socket: TcpSocket, address: SocketAddr) -> io::Result<TcpListener> {
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(MAX_CONNECTIONS)
+/// Listens on all addresses. With port 0, the first listener chooses the port.
+fn listen(port: u16) -> io::Result<Vec<TcpListener>> {
+    let bind = |socket: TcpSocket, address: SocketAddr| {
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(MAX_CONNECTIONS)
+    };
+    let first = bind(TcpSocket::new_v4()?, (Ipv4Addr::UNSPECIFIED, port).into())?;
+    let port = first.local_addr()?.port();
+    let mut listeners = vec![first];
+    // The kernel may lack IPv6.
+    if let Ok(socket) = TcpSocket::new_v6() {
+        setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
+        listeners.push(bind(socket, (Ipv6Addr::UNSPECIFIED, port).into())?);
+    }
+    Ok(listeners)
 }
 
 impl Relay {
-    /// Switches the table for a process that is about to start, or is reattached. It must be called in the runtime's context.
+    /// Prepares the relay of a process that is about to start, or is reattached. It must be called in the runtime's context.
     ///
     /// # Errors
     /// If the relay cannot listen.
-    pub(crate) fn open(spec: &AgentSpec) -> io::Result<Self> {
+    pub(crate) fn open(spec: &AgentSpec, rules: Option<&ReplicaRules>) -> io::Result<Self> {
+        if spec.holds_published_ports() {
+            return match rules.filter(|rules| rules.needs_relay()) {
+                Some(rules) => Self::for_published_ports(rules),
+                None => Ok(Self::with(Vec::new(), Status::unheld(published::UNHELD))),
+            };
+        }
         let is_held = spec.holds_direct_connections();
         let has_table = spec.container.is_some() && table::switch(is_held)?;
-        let mut relay = Self {
-            listeners: Vec::new(),
-            problem: (is_held && !has_table).then_some(UNHELD),
-        };
-        if is_held && has_table {
-            relay.listeners.push(listen(
-                TcpSocket::new_v4()?,
-                (Ipv4Addr::UNSPECIFIED, table::PORT).into(),
-            )?);
-            // The kernel may lack IPv6.
-            if let Ok(socket) = TcpSocket::new_v6() {
-                setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
-                relay
-                    .listeners
-                    .push(listen(socket, (Ipv6Addr::UNSPECIFIED, table::PORT).into())?);
-            }
+        Ok(if !is_held {
+            Self::default()
+        } else if has_table {
+            Self::with(listen(table::PORT)?, Status::held())
+        } else {
+            Self::with(Vec::new(), Status::unheld(UNHELD))
+        })
+    }
+
+    fn with(listeners: Vec<TcpListener>, status: Status) -> Self {
+        Self {
+            listeners,
+            redirects: None,
+            status: watch::Sender::new(status),
         }
-        Ok(relay)
+    }
+
+    fn for_published_ports(rules: &ReplicaRules) -> io::Result<Self> {
+        let attempt = || -> io::Result<Self> {
+            let listeners = listen(0)?;
+            let redirects = rules.redirects_to(listeners[0].local_addr()?.port())?;
+            Ok(Self {
+                redirects: Some(redirects),
+                ..Self::with(listeners, Status::held())
+            })
+        };
+        (1..PORT_ATTEMPTS).fold(attempt(), |relay, _| relay.or_else(|_| attempt()))
     }
 
     /// Accepts connections until the process has `exited`.
     pub(crate) fn serve(
         &mut self,
+        services: &Arc<RunnerServices>,
+        endpoint: &Arc<Endpoint>,
         gate: Gate,
         lease: Option<Lease>,
         exited: CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
+        let published = self.redirects.take().map(|redirects| Published {
+            redirects,
+            services: services.clone(),
+            endpoint: endpoint.clone(),
+            outdated: Notify::new(),
+        });
         let carrier = Arc::new(Carrier {
+            published,
             gate,
             lease,
             exited: exited.clone(),
@@ -100,12 +169,26 @@ impl Relay {
                 .drain(..)
                 .map(|listener| carrier.clone().accept(listener)),
         );
-        async move { drop(exited.run_until_cancelled(accepted).await) }
+        let status = self.status.clone();
+        async move {
+            let followed = async {
+                if let Some(published) = &carrier.published {
+                    published.follow_listeners(&status).await;
+                }
+            };
+            drop(exited.run_until_cancelled(join(accepted, followed)).await);
+            // Connections may keep the carrier for longer, and another program may take the ports at once.
+            if let Some(published) = &carrier.published {
+                published.redirects.clear();
+            }
+        }
     }
 }
 
 /// The state shared by one process's relayed connections.
 struct Carrier {
+    /// `None` in a service's own container.
+    published: Option<Published>,
     gate: Gate,
     lease: Option<Lease>,
     exited: CancellationToken,
@@ -123,9 +206,18 @@ impl Carrier {
         }
     }
 
+    async fn connect(&self, route: Route) -> Option<TcpStream> {
+        match &self.published {
+            Some(published) => published.connect(route).await,
+            // A connection to the relay's own port would go round in circles.
+            None if route.server.port() == table::PORT => None,
+            None => route.connect().await.ok(),
+        }
+    }
+
     /// The client learns of each failure from a reset.
     async fn carry(self: Arc<Self>, client: TcpStream) -> Option<()> {
-        let route = route_of(&client);
+        let route = Route::of(&client);
         let client = RelayedTcp::new(client).ok()?;
         let Ok(_permit) = self.connections.try_acquire() else {
             let report = || {
@@ -137,8 +229,11 @@ impl Carrier {
             return None;
         };
         let carried = async {
-            let (socket, address) = route?;
-            let server = RelayedTcp::new(socket.connect(address).await?)?;
+            let server = self
+                .connect(route?)
+                .await
+                .ok_or(io::ErrorKind::ConnectionRefused)?;
+            let server = RelayedTcp::new(server)?;
             splice_direct(client, self.gate.hold(server)).await
         };
         let fenced = async {
@@ -154,34 +249,4 @@ impl Carrier {
             () = async { self.exited.cancelled().await; sleep(LAST_BYTES).await } => None,
         }
     }
-}
-
-/// The socket and the address that lead to the server which a redirected connection was meant for. See [`table`].
-fn route_of(client: &TcpStream) -> io::Result<(TcpSocket, SocketAddr)> {
-    let mut peer = client.peer_addr()?;
-    let mut own = client.local_addr()?;
-    let socket = if peer.is_ipv4() {
-        let meant = getsockopt(client, sockopt::OriginalDst)?;
-        own.set_ip(Ipv4Addr::from(u32::from_be(meant.sin_addr.s_addr)).into());
-        peer.set_port(u16::from_be(meant.sin_port));
-        let socket = TcpSocket::new_v4()?;
-        setsockopt(&socket, sockopt::Ipv4Ttl, &table::TTL.into())?;
-        socket
-    } else {
-        let meant = getsockopt(client, sockopt::Ip6tOriginalDst)?;
-        own.set_ip(Ipv6Addr::from(meant.sin6_addr.s6_addr).into());
-        peer.set_port(u16::from_be(meant.sin6_port));
-        let socket = TcpSocket::new_v6()?;
-        setsockopt(&socket, sockopt::Ipv6Ttl, &table::TTL.into())?;
-        socket
-    };
-    // A connection to the relay's own port would go round in circles.
-    if peer.port() == table::PORT {
-        return Err(io::ErrorKind::ConnectionRefused.into());
-    }
-    // Otherwise each closed connection would reserve its port for a minute, and a busy service would run out of them.
-    setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
-    own.set_port(0);
-    socket.bind(own)?;
-    Ok((socket, peer))
 }

@@ -1,14 +1,5 @@
 //! The nftables table `inet quorate_relay`, which sends a container's incoming TCP connections through its runner.
 //!
-//! ```text
-//!  client:any ─> own:5432     is redirected to the relay
-//!  own:any ─> client:5432     is what the relay connects to, with a special TTL; the table swaps the two addresses
-//!  client:any ─> own:5432     is what the server sees
-//! ```
-//!
-//! The swap keeps the client's address without any capability. If the server saw the container's own address instead, a rule such as
-//! "trust the private network" would admit every outside caller.
-//!
 //! The runner may be any user, so it switches the table with datagrams, as it does the firewall. The switch outlives the runner:
 //! while that is down, connections are refused instead of passing unheld.
 
@@ -17,17 +8,17 @@ use std::{
     net::{Ipv4Addr, UdpSocket},
 };
 
-use netlink_bindings::nftables::{CtKeys, MetaKeys, PayloadBase::NetworkHeader};
+use netlink_bindings::nftables::{CtKeys, MetaKeys};
 use nix::libc;
 
+use super::swap::Swap;
 use crate::ports::{
-    conditions::{ADDRESS, STATUS_DNAT, SYN, family, handshake, has_bit, ipv4, is, loopback, protocol, tcp},
+    conditions::{ADDRESS, STATUS_DNAT, SYN, handshake, has_bit, ipv4, is, protocol, tcp},
     netlink::{self, Chain, Field, Set, Step},
 };
 
-/// Above the ports that Linux gives to clients. A running table may be from an earlier release, so these numbers never change.
+/// Above the ports that Linux gives to clients. A running table may be from an earlier release, so the number never changes.
 pub(super) const PORT: u16 = 61_999;
-pub(super) const TTL: u8 = 213;
 
 const ON: Ipv4Addr = Ipv4Addr::new(127, 113, 115, 1);
 const OFF: Ipv4Addr = Ipv4Addr::new(127, 113, 115, 2);
@@ -40,6 +31,7 @@ static IS_ON: Set = Set {
     key: &[DIRECTION_TYPE],
     key_bytes: 1,
     timeout: None,
+    is_map: false,
 };
 const DIRECTION_TYPE: u32 = 27;
 const DIRECTION: Field = Field::Connection(CtKeys::Direction);
@@ -93,36 +85,14 @@ pub(crate) fn install() -> io::Result<()> {
         skip_local(),
         vec![tcp(), handshake(SYN), is_on(), is_direct, Step::Reset],
     ];
-    let mut to_server = Vec::new();
-    let mut from_client = Vec::new();
-    for (version, ttl, source) in [
-        (
-            libc::NFPROTO_IPV4,
-            Field::Header(NetworkHeader, 8, 1),
-            Field::Header(NetworkHeader, 12, 4),
-        ),
-        (
-            libc::NFPROTO_IPV6,
-            Field::Header(NetworkHeader, 7, 1),
-            Field::Header(NetworkHeader, 8, 16),
-        ),
-    ] {
-        let is_relayed = [family(version), tcp(), Step::Is(ttl, vec![TTL])];
-        let client = Field::OriginalDestination(version);
-        to_server.push([&is_relayed[..], &[Step::DestinationNat(version, source)]].concat());
-        from_client.push([&is_relayed[..], &[loopback(), Step::SourceNat(version, client)]].concat());
-    }
-    let chain = |name, hook, rules| Chain {
-        name,
-        hook: Some(hook),
-        rules,
-    };
+    let chain = |name, hook, rules| Chain::new(name, Some(hook), rules);
+    let swap = Swap::new(&[], &[]);
     let chains = [
         chain(c"commands", libc::NF_INET_LOCAL_OUT, commands),
         chain(c"to_relay", libc::NF_INET_PRE_ROUTING, redirect),
         chain(c"refuse", libc::NF_INET_LOCAL_IN, refuse),
-        chain(c"to_server", libc::NF_INET_LOCAL_OUT, to_server),
-        chain(c"from_client", libc::NF_INET_POST_ROUTING, from_client),
+        chain(c"to_server", libc::NF_INET_LOCAL_OUT, swap.to_server),
+        chain(c"from_client", libc::NF_INET_POST_ROUTING, swap.from_client),
     ];
     netlink::install(c"quorate_relay", &[&IS_ON], &chains)
 }

@@ -53,7 +53,7 @@ pub(crate) struct Endpoint {
     /// The same for raw TCP from links, and from outside clients.
     from_links: Arc<Semaphore>,
     from_clients: Arc<Semaphore>,
-    pub(super) ownership: Ownership,
+    pub ownership: Ownership,
     pub activity: ActivityMeter,
     /// Cancelled when its drain begins, and just before its stop signal.
     pub draining: CancellationToken,

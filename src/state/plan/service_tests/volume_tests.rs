@@ -236,3 +236,61 @@ fn a_release_command_leaves_unsaved_writes_if_its_service_has_stopped() {
     assert!(bench.place(2, 2));
     assert_eq!(bench.state.open_directory_of(REPLICA), Some(ContainerId(2)));
 }
+
+/// A service with the default `sync` and a saved volume, whose runner has reported whether it has a relay.
+fn held(files: Value, is_relayed: bool) -> StateFixture {
+    let mut bench = with_two_engines().at_version(5);
+    let mut container = mounting("d", false);
+    container["aliases"] = json!(["db"]);
+    deploy(&mut bench, 1, container).unwrap();
+    update(&mut bench, 1, |spec| {
+        spec.files = serde_json::from_value(files).unwrap();
+        spec.sync_by_default = Some(true);
+    });
+    create_pool(&mut bench, 1);
+    grow(&mut bench, 1, 1).unwrap();
+    join(&mut bench, 1);
+    let known = bench.state.container(ContainerId(1)).unwrap().clone();
+    let mut container = (*known).clone();
+    container.capabilities.runner = "0.5.0".into();
+    bench.state.replace_container(&known, container);
+    assert!(bench.place(1, 1));
+    save(&mut bench, false);
+    let mut report = bench.seen(1, AgentState::Running);
+    report.details.is_relayed = Some(is_relayed);
+    bench.say(1, 1, report).unwrap();
+    bench
+}
+
+#[test]
+fn a_project_without_its_relay_moves_only_if_it_asks() {
+    let stated = json!({"move_after_seconds": 300});
+    for (files, is_relayed, moves) in [
+        (json!({}), true, true),
+        (json!({}), false, false),
+        (stated, false, true),
+    ] {
+        let mut bench = held(files, is_relayed);
+        assert_eq!(strand(&mut bench).is_some(), moves);
+        assert_eq!(bench.state.services_without_relay().is_empty(), is_relayed);
+        let why = bench.state.project_engine(&pool(&bench, 1)).unwrap().unwrap_err();
+        assert_eq!(why.contains("may lack confirmed writes"), !moves, "{why}");
+        assert_eq!(
+            step(&mut bench, 1, PoolStep::FailOver(EngineId(2))).is_ok(),
+            moves
+        );
+    }
+}
+
+#[test]
+fn a_service_loses_its_published_port_with_the_grant() {
+    for (version, stays) in [(4, true), (5, false)] {
+        let mut bench = running(json!({"publish": [{"port": 80}]}), json!({})).at_version(version);
+        set_policy(&mut bench, json!([]));
+        assert_eq!(
+            bench.state.agent(AgentId(1)).unwrap().spec.publishes_ports(),
+            stays
+        );
+        assert_eq!(bench.state.shall_run(bench.state.active(REPLICA).unwrap()), stays);
+    }
+}

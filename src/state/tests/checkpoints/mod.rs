@@ -3,6 +3,7 @@
 mod history;
 mod inline;
 mod saves;
+mod sync;
 
 use serde_json::{Value, json};
 

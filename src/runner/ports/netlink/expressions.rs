@@ -1,187 +1,20 @@
-//! Sends a table to the kernel, in the format of `linux/netfilter/nf_tables.h`.
+//! Encodes the steps of a rule as the kernel's expressions.
 
-use std::{ffi::CStr, io, time::Duration};
+use std::ffi::CStr;
 
 use netlink_bindings::{
     nftables::{
-        Chained, CmpOps, CtKeys, LookupFlags, MetaKeys, Nfgenmsg, PayloadBase, PushExprListAttrs, Registers,
-        RejectInetCode, RejectTypes, SetFlags, VerdictCode,
+        CmpOps, CtKeys, LookupFlags, PayloadBase, PushExprListAttrs, Registers, RejectInetCode, RejectTypes,
+        VerdictCode,
     },
     traits::Pusher,
-    utils::{finalize_nested_header, push_nested_header, write_header},
+    utils::{finalize_nested_header, push_nested_header},
 };
-use netlink_socket2::NetlinkSocket;
 use nix::libc;
 
-/// The most elements of a set.
-const SET_SIZE: u32 = 1 << 17;
-
-/// After connection tracking and NAT, and before the usual filters.
-const FILTER_PRIORITY: i32 = -10;
-
-/// Before the usual rules for NAT, of which only the first match counts.
-const NAT_PRIORITY: i32 = -110;
-
-/// `NFTA_SET_TIMEOUT`.
-const SET_TIMEOUT: u16 = 11;
-
-/// The number that `nft` has for the type `uid`.
-pub(super) const USER_TYPE: u32 = 24;
+use super::{Field, Set, Step, push_attribute};
 
 const FIRST_REGISTER: u32 = Registers::Reg3200 as u32;
-
-/// A value of a packet.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Field {
-    Meta(MetaKeys),
-    Connection(CtKeys),
-    /// The destination address before NAT, in this family.
-    OriginalDestination(i32),
-    /// The offset and the length in a header.
-    Header(PayloadBase, u32, u32),
-}
-
-/// One step of a rule. A condition that does not hold ends the rule.
-#[derive(Debug, Clone)]
-pub(super) enum Step {
-    /// The field starts with these bytes.
-    Is(Field, Vec<u8>),
-    /// The field has this value (the last) under this mask.
-    Masked(Field, Vec<u8>, Vec<u8>),
-    In(&'static Set, Vec<Field>),
-    NotIn(&'static Set, Vec<Field>),
-    /// Adds an element, or renews its timeout.
-    Add(&'static Set, Vec<Field>),
-    Remove(&'static Set, Vec<Field>),
-    Mark(u32),
-    /// Sets the mark to a hash of a field. `nft` could not load a saved ruleset in which a user id itself becomes the mark.
-    MarkWith(Field),
-    /// The packet's destination is an address of this host.
-    IsForThisHost,
-    /// A socket would receive the packet.
-    HasSocket,
-    /// Sends the connection to this port of its interface.
-    Redirect(u16),
-    /// Replaces the connection's source address, or its destination address, with a field of this family.
-    SourceNat(i32, Field),
-    DestinationNat(i32, Field),
-    Jump(&'static CStr),
-    Return,
-    Drop,
-    Reset,
-    Prohibit,
-}
-
-/// A set that rules can change.
-#[derive(Debug)]
-pub(super) struct Set {
-    pub name: &'static CStr,
-    /// The types of the key's parts, by the numbers of `nft`, which needs them to print the table.
-    pub key: &'static [u32],
-    pub key_bytes: u32,
-    pub timeout: Option<Duration>,
-}
-
-pub(super) struct Chain {
-    pub name: &'static CStr,
-    /// A chain without a hook is reached only by a jump.
-    pub hook: Option<i32>,
-    pub rules: Vec<Vec<Step>>,
-}
-
-impl Chain {
-    fn is_nat(&self) -> bool {
-        let is_nat = |step: &Step| {
-            matches!(
-                step,
-                Step::Redirect(_) | Step::SourceNat(..) | Step::DestinationNat(..)
-            )
-        };
-        self.rules.iter().flatten().any(is_nat)
-    }
-}
-
-/// Creates a table or replaces its rules, in one transaction. The elements of its sets stay.
-pub(super) fn install(table: &CStr, sets: &[&Set], chains: &[Chain]) -> io::Result<()> {
-    let mut socket = NetlinkSocket::new();
-    let mut batch = Chained::new(socket.reserve_seq(256));
-    let mut subsystem = Nfgenmsg::new();
-    subsystem.set_res_id(libc::NFNL_SUBSYS_NFTABLES as u16);
-    let inet = Nfgenmsg {
-        nfgen_family: libc::NFPROTO_INET as u8,
-        ..Nfgenmsg::default()
-    };
-    batch.request().op_batch_begin_do(&subsystem);
-    batch
-        .request()
-        .set_create()
-        .op_newtable_do(&inet)
-        .encode()
-        .push_name(table)
-        .push_flags(0);
-    batch.request().op_delrule_do(&inet).encode().push_table(table);
-    for (id, set) in (1..).zip(sets) {
-        let mut request = batch.request().set_create().op_newset_do(&inet);
-        let flags = SetFlags::Eval as u32 | set.timeout.map_or(0, |_| SetFlags::Timeout as u32);
-        let mut attributes = request
-            .encode()
-            .push_table(table)
-            .push_name(set.name)
-            .push_id(id)
-            .push_flags(flags)
-            .push_key_type(set.key.iter().fold(0, |all, part| all << 6 | part))
-            .push_key_len(set.key_bytes)
-            .nested_desc()
-            .push_size(SET_SIZE)
-            .end_nested();
-        if set.key == [USER_TYPE] {
-            // Without this note, `nft` prints the users with swapped bytes, and a saved ruleset would leave their ports open.
-            let (key_byte_order, host_endian) = (0, 1_u32);
-            attributes =
-                attributes.push_userdata(&[&[key_byte_order, 4][..], &host_endian.to_ne_bytes()].concat());
-        }
-        if let Some(timeout) = set.timeout {
-            // The bindings' `push_timeout` has the wrong byte order.
-            let millis = timeout.as_secs() * 1000;
-            push_attribute(attributes.as_vec_mut(), SET_TIMEOUT, &millis.to_be_bytes());
-        }
-    }
-    for chain in chains {
-        let mut request = batch.request().set_create().op_newchain_do(&inet);
-        let attributes = request.encode().push_table(table).push_name(chain.name);
-        if let Some(hook) = chain.hook {
-            let (kind, priority) = if chain.is_nat() {
-                (c"nat", NAT_PRIORITY)
-            } else {
-                (c"filter", FILTER_PRIORITY)
-            };
-            attributes
-                .push_type(kind)
-                .nested_hook()
-                .push_num(hook as u32)
-                .push_priority(priority);
-        }
-    }
-    for chain in chains {
-        for rule in &chain.rules {
-            let mut request = batch.request().set_create().set_append().op_newrule_do(&inet);
-            let list = request
-                .encode()
-                .push_table(table)
-                .push_chain(chain.name)
-                .nested_expressions();
-            rule.iter().fold(list, push_step);
-        }
-    }
-    batch.request().op_batch_end_do(&subsystem);
-    Ok(socket.request_chained(&batch.finalize())?.recv_all()?)
-}
-
-fn push_attribute(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
-    let attribute = write_header(bytes, kind);
-    bytes.extend(value);
-    finalize_nested_header(bytes, attribute);
-}
 
 /// Loads the parts of a key into consecutive registers.
 fn load<P: Pusher>(mut list: PushExprListAttrs<P>, fields: &[Field]) -> PushExprListAttrs<P> {
@@ -207,6 +40,15 @@ fn load<P: Pusher>(mut list: PushExprListAttrs<P>, fields: &[Field]) -> PushExpr
                     .push_direction(0)
                     .end_nested()
             }
+            Field::OriginalPort | Field::TranslatedPort => {
+                // `NFT_CT_PROTO_DST` of the original direction, and `NFT_CT_PROTO_SRC` of the replies.
+                let is_original = matches!(field, Field::OriginalPort);
+                next.nested_data_ct()
+                    .push_dreg(register)
+                    .push_key(if is_original { 12 } else { 11 })
+                    .push_direction(if is_original { 0 } else { 1 })
+                    .end_nested()
+            }
             Field::Header(base, offset, length) => {
                 let payload = next
                     .nested_data_payload()
@@ -220,9 +62,10 @@ fn load<P: Pusher>(mut list: PushExprListAttrs<P>, fields: &[Field]) -> PushExpr
     list
 }
 
-fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprListAttrs<P> {
+pub(super) fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprListAttrs<P> {
     match step {
         Step::Is(field, value) => compare(load(list, &[*field]), value),
+        Step::IsNot(field, value) => compare_with(load(list, &[*field]), CmpOps::Neq, value),
         Step::Masked(field, mask, value) => {
             let bitwise = load(list, &[*field]).nested_elem().nested_data_bitwise();
             let bitwise = bitwise
@@ -249,15 +92,9 @@ fn push_step<P: Pusher>(list: PushExprListAttrs<P>, step: &Step) -> PushExprList
             let (is_transparent, destination) = ((1, 0), (2, FIRST_REGISTER));
             encode(list, c"socket", None, &[is_transparent, destination])
         }
-        Step::Redirect(port) => {
-            const PORT_REGISTER: u16 = 1;
-            encode(
-                load_value(list, &port.to_be_bytes()),
-                c"redir",
-                None,
-                &[(PORT_REGISTER, FIRST_REGISTER)],
-            )
-        }
+        Step::Redirect(port) => redirect(load_value(list, &port.to_be_bytes())),
+        Step::RedirectBy(map, key) => redirect(look_up_value(load(list, &[*key]), map)),
+        Step::SetPort(port) => set_port(load(list, &[*port])),
         Step::SourceNat(family, address) => translate(load(list, &[*address]), libc::NFT_NAT_SNAT, *family),
         Step::DestinationNat(family, address) => {
             translate(load(list, &[*address]), libc::NFT_NAT_DNAT, *family)
@@ -299,12 +136,43 @@ fn translate<P: Pusher>(list: PushExprListAttrs<P>, kind: i32, family: i32) -> P
     encode(list, c"nat", None, &numbers)
 }
 
+fn redirect<P: Pusher>(list: PushExprListAttrs<P>) -> PushExprListAttrs<P> {
+    const PORT_REGISTER: u16 = 1;
+    encode(list, c"redir", None, &[(PORT_REGISTER, FIRST_REGISTER)])
+}
+
+fn set_port<P: Pusher>(list: PushExprListAttrs<P>) -> PushExprListAttrs<P> {
+    const BASE: u16 = 2;
+    const OFFSET: u16 = 3;
+    const LENGTH: u16 = 4;
+    const SOURCE_REGISTER: u16 = 5;
+    const CHECKSUM_TYPE: u16 = 6;
+    const CHECKSUM_OFFSET: u16 = 7;
+    let numbers = [
+        (BASE, PayloadBase::TransportHeader as u32),
+        (OFFSET, 2),
+        (LENGTH, 2),
+        (SOURCE_REGISTER, FIRST_REGISTER),
+        (CHECKSUM_TYPE, libc::NFT_PAYLOAD_CSUM_INET as u32),
+        (CHECKSUM_OFFSET, 16),
+    ];
+    encode(list, c"payload", None, &numbers)
+}
+
 fn compare<P: Pusher>(list: PushExprListAttrs<P>, value: &[u8]) -> PushExprListAttrs<P> {
+    compare_with(list, CmpOps::Eq, value)
+}
+
+fn compare_with<P: Pusher>(
+    list: PushExprListAttrs<P>,
+    operator: CmpOps,
+    value: &[u8],
+) -> PushExprListAttrs<P> {
     let compare = list
         .nested_elem()
         .nested_data_cmp()
         .push_sreg(FIRST_REGISTER)
-        .push_op(CmpOps::Eq as u32);
+        .push_op(operator as u32);
     compare
         .nested_data()
         .push_value(value)
@@ -325,16 +193,24 @@ fn look_up<P: Pusher>(list: PushExprListAttrs<P>, set: &Set, flags: u32) -> Push
     )
 }
 
+/// Replaces the key in the first register with its value. A missing key ends the rule.
+fn look_up_value<P: Pusher>(list: PushExprListAttrs<P>, map: &Set) -> PushExprListAttrs<P> {
+    const KEY_REGISTER: u16 = 2;
+    const VALUE_REGISTER: u16 = 3;
+    let numbers = [(KEY_REGISTER, FIRST_REGISTER), (VALUE_REGISTER, FIRST_REGISTER)];
+    encode(list, c"lookup", Some(map), &numbers)
+}
+
 /// The bindings lack this expression. `operation` is `NFT_DYNSET_OP_UPDATE` (1) or `NFT_DYNSET_OP_DELETE` (2).
 fn change<P: Pusher>(list: PushExprListAttrs<P>, set: &Set, operation: u32) -> PushExprListAttrs<P> {
     const OPERATION: u16 = 3;
     const KEY_REGISTER: u16 = 4;
-    encode(
-        list,
-        c"dynset",
-        Some(set),
-        &[(OPERATION, operation), (KEY_REGISTER, FIRST_REGISTER)],
-    )
+    const VALUE_REGISTER: u16 = 5;
+    let mut numbers = vec![(OPERATION, operation), (KEY_REGISTER, FIRST_REGISTER)];
+    if set.is_map {
+        numbers.push((VALUE_REGISTER, FIRST_REGISTER + set.key.len() as u32));
+    }
+    encode(list, c"dynset", Some(set), &numbers)
 }
 
 /// With this seed, all numbers below 131,072 have different hashes, and none of them is 0 or root's mark.
