@@ -110,10 +110,10 @@ class Containers(ProbeTest):
         self.lan.cli("pool", "images", "--grant=image-user")
         # It has a volume, and so `sync`. Each request is a write, and it saves by itself only once an hour.
         script = "cd /data; echo db >index.html; exec busybox httpd -f -vv -p 8001 2>>requests"
-        hourly = {"checkpoint": {"every_seconds": 3600}}
-        db = {"command": ["busybox", "sh", "-c", script], "volumes": ["/data"], "x-quorate": hourly}
+        db = {"command": ["busybox", "sh", "-c", script], "volumes": ["/data"]}
         self.apply("bank", db=db, app={"command": SLEEP})
         self.lan.wait_for("bank-db")
+        self.lan.cli("agent", "update", "bank-db", "--set=checkpoint.every=1h")
         # A project's own network has no IPv6.
         must(*self.docker, "network", "connect", "bridge", self.lan.container_of("bank-db"))
         (ipv6,) = [one for one in self.addresses("bank-db") if ":" in one]
