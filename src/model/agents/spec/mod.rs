@@ -217,7 +217,7 @@ pub struct AgentSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub at_most_once: bool,
     /// Holds each response, message, acknowledgement and job result until the files that were written before it are saved. The
-    /// program's own outgoing connections and the ports in `publish` are not held. An update or a rollback that omits it leaves it unchanged.
+    /// program's own outgoing connections are not held. An update or a rollback that omits it leaves it unchanged.
     /// If it is unset, `sync_by_default` decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<bool>,
