@@ -183,11 +183,7 @@ impl Actor {
             PreviousProcess {
                 record,
                 process: Some(process),
-            } => {
-                let end = self.take_up(order, record, process).await;
-                self.note_exit(order, restarts, &end).await;
-                Some(end)
-            }
+            } => Some(self.take_up(order, record, process).await),
             PreviousProcess { process: None, .. } => {
                 while ShimExit::is_awaited(self.context.facilities.dirs.home(self.id)).await {
                     let words = "waiting for an unreachable process of the previous runner to exit";
@@ -310,7 +306,6 @@ impl Actor {
         };
         *order = latest;
         let end = self.start(order, restarts, origin).await;
-        self.note_exit(order, restarts, &end).await;
         self.after_exit(order).await;
         end
     }
