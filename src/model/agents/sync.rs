@@ -35,9 +35,14 @@ impl AgentSpec {
         !self.published().is_empty() && self.is_sync()
     }
 
-    /// Whether a job's success is reported only after a save. The job runs again if that save is interrupted, and would repeat its
-    /// effects outside, so this is not part of the default.
+    /// Whether a job's success is reported only after a save.
     pub fn holds_job_result(&self) -> bool {
+        self.is_job() && self.is_sync()
+    }
+
+    /// Whether a job runs again if that save is interrupted. It would repeat its effects outside, so by default its outcome is unknown
+    /// instead.
+    pub fn repeats_unsaved_job(&self) -> bool {
         self.is_job() && self.sync == Some(true)
     }
 

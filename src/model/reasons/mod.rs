@@ -27,7 +27,8 @@ pub struct StatusDetails {
     /// Why the save after the last process failed. The container then has the only copy of the newest files.
     #[serde(default)]
     pub last_save_failure: Option<String>,
-    /// The exit code of the process that the runner is about to start again.
+    /// The exit code of the process that the runner is about to start again. In the states `stopping` and `failed`, a 0 says that a
+    /// job has done its work, and that its files are not saved.
     #[serde(default)]
     pub last_exit: Option<u8>,
     /// Whether the process has started, but does not accept connections yet.

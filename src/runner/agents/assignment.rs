@@ -21,6 +21,8 @@ pub(crate) struct Assignment {
     pub context: AgentContext,
     /// Set while a command runs in the files of a replica without a process, whose last report must stand.
     pub is_muted: AtomicBool,
+    /// Set from a job's exit with 0 until its files are saved. Its reports then tell the managers not to start it again.
+    pub has_unsaved_success: AtomicBool,
 }
 
 impl Assignment {
@@ -76,9 +78,13 @@ impl Assignment {
         &self,
         order: &DesiredPlacement,
         state: AgentState,
-        reason: Reason,
+        mut reason: Reason,
         restarts: u32,
     ) -> PlacementReport {
+        let has_ended = matches!(state, AgentState::Stopping | AgentState::Failed);
+        if has_ended && self.has_unsaved_success.load(Ordering::Relaxed) {
+            reason.details.last_exit = Some(0);
+        }
         PlacementReport {
             placement: self.id,
             replica: self.replica,

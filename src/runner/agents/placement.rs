@@ -183,7 +183,11 @@ impl Actor {
             PreviousProcess {
                 record,
                 process: Some(process),
-            } => Some(self.take_up(order, record, process).await),
+            } => {
+                let end = self.take_up(order, record, process).await;
+                self.note_exit(order, restarts, &end).await;
+                Some(end)
+            }
             PreviousProcess { process: None, .. } => {
                 while ShimExit::is_awaited(self.context.facilities.dirs.home(self.id)).await {
                     let words = "waiting for an unreachable process of the previous runner to exit";
@@ -306,6 +310,7 @@ impl Actor {
         };
         *order = latest;
         let end = self.start(order, restarts, origin).await;
+        self.note_exit(order, restarts, &end).await;
         self.after_exit(order).await;
         end
     }

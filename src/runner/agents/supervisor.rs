@@ -220,6 +220,7 @@ impl Supervisor {
             orders: receiver,
             context: self.context.clone(),
             is_muted: false.into(),
+            has_unsaved_success: false.into(),
         });
         let actor = Actor {
             files: ReplicaFiles::new(&assignment),

@@ -103,14 +103,46 @@ impl State {
                 && known.displaced.is_none()
                 && !known.details.resumed_while_stopping
         };
-        if is_unknown && known.role == PlacementRole::Active && (self.shall_run(known) || is_drained()) {
+        // But a job that has exited by itself has done its work.
+        let has_finished = || self.is_unsaved_success(report) && self.is_interrupted(known);
+        let is_last = || self.shall_run(known) || is_drained() || has_finished();
+        if is_unknown && known.role == PlacementRole::Active && is_last() {
             self.end_as_unknown(known.replica);
+        }
+    }
+
+    /// Whether a report says that a job has exited with 0, and that its files will not be saved.
+    fn is_unsaved_success(&self, report: &PlacementReport) -> bool {
+        self.is_v5()
+            && report.state == AgentState::Failed
+            && report.exit_code.is_none()
+            && report.details.last_exit == Some(0)
+    }
+
+    /// Keeps a job from starting again after its active placement has ended without a result, if that would be wrong.
+    pub(super) fn settle_interrupted_job(&mut self, ended: &Placement) {
+        let id = ended.replica;
+        let was_saving = self.is_v5()
+            && ended.state == AgentState::Stopping
+            && ended.details.last_exit == Some(0)
+            && self
+                .attempted(id)
+                .is_some_and(|(agent, replica)| replica.ended.is_none() && !self.is_superseded(agent, ended));
+        if was_saving {
+            self.change_replica(id, |replica| {
+                let cause = replica.reason.as_deref().unwrap_or("its placement ended");
+                let reason = format!("exited with status 0, but its files may not have been saved: {cause}");
+                replica.reason = Some(bounded(&reason).into());
+            });
+        }
+        if was_saving || self.starts_at_most_once(id) {
+            self.end_as_unknown(id);
         }
     }
 
     /// Whether a report has the result of a job's latest attempt, whose placement has ended.
     pub(super) fn is_late_result(&self, container: ContainerId, report: &PlacementReport) -> bool {
-        let Some((agent, replica)) = report.exit_code.and_then(|_| self.attempted(report.replica)) else {
+        let Some((agent, replica)) = self.attempted(report.replica) else {
             return false;
         };
         let is_current = || {
@@ -118,17 +150,19 @@ impl State {
             report.epoch >= agent.restarted
                 && (self.defers_updates(agent) || spec.is_some_and(|spec| spec.runs_as(&agent.spec)))
         };
+        let is_awaited = || replica.ended.is_none() && is_current();
         replica.previous == Some((report.placement, container))
             && replica.epoch == report.epoch
-            && is_final(&agent.spec, report)
-            && (replica.outcome_unknown || replica.ended.is_none() && is_current())
+            && (is_final(&agent.spec, report) && (replica.outcome_unknown || is_awaited())
+                || self.is_unsaved_success(report) && is_awaited())
     }
 
     pub(super) fn take_late_result(&mut self, container: ContainerId, report: &PlacementReport) {
         if self.is_late_result(container, report) {
             self.change_replica(report.replica, |replica| {
                 (replica.ended, replica.exit_code) = (Some(report.state), report.exit_code);
-                (replica.outcome_unknown, replica.unschedulable) = (false, false);
+                replica.outcome_unknown = report.exit_code.is_none();
+                replica.unschedulable = false;
                 replica.reason = Some(bounded(&report.reason).into());
             });
             self.correct_unknown_run(report.replica.agent);

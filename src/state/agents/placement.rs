@@ -215,8 +215,8 @@ impl State {
                 replica.earlier_restarts = restarts;
             }
         });
-        if was_active && self.starts_at_most_once(known.replica) {
-            self.end_as_unknown(known.replica);
+        if was_active {
+            self.settle_interrupted_job(known);
         }
         self.drop_surplus(agent);
         self.close_run(agent);

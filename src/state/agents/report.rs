@@ -117,7 +117,7 @@ impl State {
     }
 
     /// Whether a placement is stopped only for now. Work that it finished before it heard of that is not done again.
-    fn is_interrupted(&self, placement: &Placement) -> bool {
+    pub(super) fn is_interrupted(&self, placement: &Placement) -> bool {
         self.agents.get(&placement.replica.agent).is_some_and(|agent| {
             let moves = self.index.moving.contains_key(&placement.replica);
             let was_paused = placement.leaving && placement.details.resumed_while_stopping;

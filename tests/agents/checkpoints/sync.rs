@@ -4,6 +4,7 @@
 //! got there because output waited for it.
 
 use axum::body::Body;
+use nix::sys::signal::Signal;
 use quorate_model::AgentState;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -188,10 +189,15 @@ async fn only_reads_are_answered_while_saves_fail_and_the_status_says_why() {
 async fn a_job_succeeds_only_if_its_files_are_saved() {
     let mut stage = Stage::without_docker(Cluster::of(3).set("blobs.quota", 4_000_000)).await;
     stage.add_process("a").await;
-    for (name, bytes, exit_code) in [("small", 1_000, Some(0)), ("large", 5_000_000, None)] {
+    for (name, sync, bytes, exit_code) in [
+        ("small", Some(true), 1_000, Some(0)),
+        ("large", Some(true), 5_000_000, None),
+        ("hoarder", None, 1_000_000, Some(0)),
+        ("default", None, 5_000_000, None),
+    ] {
         let script = format!("head -c {bytes} /dev/urandom >$QUORATE_STATE_DIR/result");
         let fields =
-            json!({"kind": "job", "sync": true, "checkpoint": {"directory": true, "every_seconds": 3600}});
+            json!({"kind": "job", "sync": sync, "checkpoint": {"directory": true, "every_seconds": 3600}});
         stage.deploy(name, &script, fields).await;
         let job = stage.until(name, |job| job.state.is_terminal()).await;
         let replica = &job.replicas[0];
@@ -205,7 +211,45 @@ async fn a_job_succeeds_only_if_its_files_are_saved() {
             replica.reason.contains("quota"),
             "{replica:?}"
         );
+        assert_eq!(replica.attempts, 1);
     }
+    let refusal = &stage.client.agent("default").await.unwrap().replicas[0].reason;
+    let health = stage.fed("cluster health", b"").await.stdout;
+    for text in [refusal.as_str(), &*String::from_utf8_lossy(&health)] {
+        assert!(
+            text.contains("held by `hoarder`") && text.contains("quorate agent rm"),
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_could_not_save_its_files_neither_succeeds_nor_runs_again() {
+    let mut stage = Stage::with_processes(&["a"]).await;
+    let [runs, go] = ["runs", "go"].map(|name| stage.cluster.dir.path().join(name));
+    let script = format!(
+        "echo run >> {}; until [ -e {} ]; do sleep 0.1; done; echo 42 >$QUORATE_STATE_DIR/result",
+        runs.display(),
+        go.display()
+    );
+    let fields = json!({"kind": "job", "checkpoint": {"directory": true}});
+    stage.deploy("report", &script, fields).await;
+    stage.running("report").await;
+    let mut runner = stage.processes.remove(0);
+    runner.signal(Signal::SIGKILL);
+    runner.wait();
+    std::fs::write(go, "").unwrap();
+    stage
+        .until("report", |job| job.replicas[0].placement.is_none())
+        .await;
+    stage.add_process("a").await;
+    let job = stage.until("report", |job| job.state.is_terminal()).await;
+    let replica = &job.replicas[0];
+    assert!(
+        replica.outcome_unknown && replica.exit_code.is_none() && replica.reason.contains("not saved"),
+        "{replica:?}"
+    );
+    assert_eq!(std::fs::read_to_string(runs).unwrap(), "run\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

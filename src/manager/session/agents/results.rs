@@ -9,17 +9,22 @@ use crate::{
     session::{Core, access::proposer::RunnerProposer},
 };
 
-/// The reports of a hello that have an exit code.
+/// The stored results of a hello, and its reports that have an exit code.
 pub(in crate::session) struct JobResults(Vec<PlacementReport>);
 
 impl JobResults {
     pub(in crate::session) fn of(hello: &Hello) -> Self {
-        let all = hello.placements.iter().chain(&hello.results);
-        let results = all.filter(|one| one.exit_code.is_some()).take(2 * LIST_PART);
+        let ended = hello.placements.iter().filter(|one| one.exit_code.is_some());
+        let results = ended.chain(&hello.results).take(2 * LIST_PART);
         // A result is the last report of its placement, whichever runner process has numbered the earlier ones.
-        let last = |one: &PlacementReport| PlacementReport {
-            number: u64::MAX,
-            ..bounded(one.clone())
+        let last = |one: &PlacementReport| {
+            let mut result = bounded(one.clone());
+            result.number = u64::MAX;
+            // A hello has no details. The only stored result without an exit code is a success whose files are not saved.
+            if result.exit_code.is_none() {
+                result.details.last_exit = Some(0);
+            }
+            result
         };
         Self(results.map(last).collect())
     }

@@ -52,7 +52,7 @@ impl AgentSpec {
             && self.has_state_dir() == other.has_state_dir()
             && self.is_sync() == other.is_sync()
             && self.holds_direct_connections() == other.holds_direct_connections()
-            && self.holds_job_result() == other.holds_job_result()
+            && self.repeats_unsaved_job() == other.repeats_unsaved_job()
             && self.log_patterns() == other.log_patterns()
             && (self.log_patterns().is_empty() || self.has_default_logs() == other.has_default_logs())
             && self.takes_gateway_calls() == other.takes_gateway_calls()

@@ -92,6 +92,11 @@ impl StateStore {
         }
     }
 
+    /// Whether the directory in `parent`, or the kept files beside it, may have anything that their replica wrote. Blocks.
+    pub(crate) fn has_files(parent: &Path) -> bool {
+        entries(&parent.join(DIR)).next().is_some() || has_own_files(parent)
+    }
+
     /// Whether the placement with this home has a state directory.
     pub(crate) fn is_used_by(home: &Path) -> bool {
         home.join(CLAIM).exists() || home.join(marker::FILE).exists()
@@ -211,9 +216,7 @@ impl StateStore {
 
     /// Moves the directory in `parent` to those that are set aside, if it has unsaved changes. Returns its new parent.
     fn set_aside(&self, parent: &Path) -> io::Result<Option<PathBuf>> {
-        let is_unsaved = |marker: &Marker| {
-            marker.dirty && (entries(&parent.join(DIR)).next().is_some() || has_own_files(parent))
-        };
+        let is_unsaved = |marker: &Marker| marker.dirty && Self::has_files(parent);
         let Some(marker) = Marker::read(parent).filter(is_unsaved) else {
             return Ok(None);
         };

@@ -337,3 +337,45 @@ fn a_job_that_cannot_resume_is_preempted_only_if_it_allows_that() {
     assert!(!yields(&finalized(overlapping)));
     assert!(yields(&finalized(running(json!({"preemptible": true})))));
 }
+
+/// The report of a job that has exited with 0, and whose files are not saved.
+fn unsaved(bench: &StateFixture, state: AgentState) -> PlacementReport {
+    let mut report = bench.seen(1, state);
+    report.details.last_exit = Some(0);
+    report
+}
+
+#[test]
+fn a_job_that_is_lost_during_its_last_save_does_not_run_again() {
+    for has_reported in [true, false] {
+        let mut bench = running(json!({})).at_version(5);
+        let late = unsaved(&bench, AgentState::Failed);
+        let saved = success(&bench);
+        if has_reported {
+            bench.say(1, 1, unsaved(&bench, AgentState::Stopping)).unwrap();
+        }
+        lose(&mut bench);
+        if has_reported {
+            let reason = bench.agent(1).reason;
+            assert!(reason.contains("may not have been saved"), "{reason}");
+        } else {
+            assert!(bench.state.is_urgent_result(FIRST, &late));
+            bench.say(1, 1, late.clone()).unwrap();
+        }
+        assert_eq!(status(&bench), (AgentState::Failed, 1, true));
+        assert!(!bench.state.report_matters(FIRST, &late));
+        // The save may have been committed after all.
+        bench.say(1, 1, saved).unwrap();
+        assert_eq!(status(&bench), (AgentState::Stopped, 1, false));
+    }
+}
+
+#[test]
+fn a_pause_during_a_failing_last_save_does_not_repeat_the_job() {
+    let mut bench = running(json!({})).at_version(5);
+    let report = unsaved(&bench, AgentState::Failed);
+    bench.desire(1, Desired::Paused).unwrap();
+    bench.say(1, 1, report).unwrap();
+    bench.apply(changing(1, AgentEdit::Resume)).unwrap();
+    assert_eq!(status(&bench), (AgentState::Failed, 1, true));
+}
