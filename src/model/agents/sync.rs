@@ -1,6 +1,6 @@
 //! The conditions under which `sync` can keep its promise: nothing that Quorate delivered is forgotten.
 
-use crate::{AgentSpec, ContainerSpec, MountKind};
+use crate::{AgentSpec, ContainerSpec, MountKind, save::WentBack};
 
 /// The default of `files.logs`.
 const LOGS: &str = "*.log";
@@ -30,9 +30,19 @@ impl AgentSpec {
         self.has_default_sync() && self.container.as_deref().is_some_and(is_reachable) && self.is_sync()
     }
 
-    /// Whether a job's success is reported only after a save. The job runs again if that save is interrupted, and would repeat its
-    /// effects outside, so this is not part of the default.
+    /// Whether the connections to the ports that it publishes on its machine should wait for saves. That needs a runner with a firewall.
+    pub fn holds_published_ports(&self) -> bool {
+        !self.published().is_empty() && self.is_sync()
+    }
+
+    /// Whether a job's success is reported only after a save.
     pub fn holds_job_result(&self) -> bool {
+        self.is_job() && self.is_sync()
+    }
+
+    /// Whether a job runs again if that save is interrupted. It would repeat its effects outside, so by default its outcome is unknown
+    /// instead.
+    pub fn repeats_unsaved_job(&self) -> bool {
         self.is_job() && self.sync == Some(true)
     }
 
@@ -46,14 +56,14 @@ impl AgentSpec {
 
     /// Whether its last save certainly has everything that it has acknowledged. Otherwise its disk may have the only copy.
     ///
-    /// A port that is published on a machine is not held. Neither is UDP, or a container on an engine that cannot run the relay. And a
-    /// program that serves nobody, such as a bot, acknowledges its work on connections of its own.
-    pub fn saves_all_acknowledged(&self) -> bool {
+    /// `is_relayed` says whether its runner holds the ports that it publishes on its machine. A service's UDP traffic is never held. And
+    /// a program that serves nobody, such as a bot, acknowledges its work on connections of its own.
+    pub fn saves_all_acknowledged(&self, is_relayed: bool) -> bool {
         let serves = self.expose.is_some() || !self.ports.is_empty() || self.keyed || self.mailbox.is_some();
         // Apply calls this, so the result must not change for a spec of cluster version 4.
         self.is_sync()
             && (serves || self.sync.is_some())
-            && self.published().is_empty()
+            && (is_relayed || self.published().is_empty())
             && !self.holds_direct_connections()
     }
 
@@ -64,6 +74,25 @@ impl AgentSpec {
             Some(listed) => listed.iter().map(String::as_str).collect(),
             None => Vec::from_iter(self.has_default_sync().then_some(LOGS)),
         }
+    }
+
+    /// Whether those patterns are only the default's guess.
+    pub fn has_default_logs(&self) -> bool {
+        self.files.as_ref().is_none_or(|files| files.logs.is_none())
+    }
+
+    /// Describes a replica's start from a save, as a clause whose subject is the replica.
+    pub fn describe_going_back(&self, went_back: WentBack) -> String {
+        let clause = went_back.describe();
+        let logs = self.log_patterns();
+        // Apply stores this in an event. No spec of cluster version 4 has logs.
+        if !went_back.sync || went_back.saved_at.is_none() || logs.is_empty() {
+            return clause;
+        }
+        format!(
+            "{clause}, except the last writes to any logs (`{}`)",
+            logs.join("`, `")
+        )
     }
 
     /// Why the spec cannot have the `sync` that it asks for. Call it after `files` and `sync` have been inherited from the current spec.
@@ -153,14 +182,14 @@ mod tests {
             spec
         };
         let new = created(json!({}));
-        assert!(new.is_sync() && !new.saves_all_acknowledged());
-        assert!(created(json!({"expose": {}})).saves_all_acknowledged());
+        assert!(new.is_sync() && !new.saves_all_acknowledged(true));
+        assert!(created(json!({"expose": {}})).saves_all_acknowledged(false));
         assert_eq!(new.log_patterns(), ["*.log"]);
         assert!(!created(json!({"sync": false})).is_sync());
         assert!(created(json!({"files": {"logs": []}})).log_patterns().is_empty());
         assert!(spec(json!({"sync": true, "files": {}})).log_patterns().is_empty());
         let published = created(json!({"ports": [80], "publish": [80]}));
-        assert!(published.is_sync() && !published.saves_all_acknowledged());
+        assert!(published.saves_all_acknowledged(true) && !published.saves_all_acknowledged(false));
     }
 
     #[test]
@@ -173,6 +202,18 @@ mod tests {
         db.sync = Some(false);
         assert_eq!(db.move_after_seconds(), 0);
         assert_ne!(db.service_id(), id);
+    }
+
+    #[test]
+    fn an_update_keeps_an_empty_list_of_logs_but_not_patterns() {
+        for (logs, inherited) in [(json!([]), vec![]), (json!(["out/**"]), vec!["*.log"])] {
+            let current = spec(json!({"sync_by_default": true, "files": {"logs": logs}}));
+            for mut next in [json!({"files": {}}), json!({"files": {"exclude": ["tmp"]}})].map(spec) {
+                next.sync_by_default = Some(true);
+                next.inherit_files(&current);
+                assert_eq!(next.log_patterns(), inherited);
+            }
+        }
     }
 
     #[test]

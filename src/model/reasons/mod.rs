@@ -27,7 +27,8 @@ pub struct StatusDetails {
     /// Why the save after the last process failed. The container then has the only copy of the newest files.
     #[serde(default)]
     pub last_save_failure: Option<String>,
-    /// The exit code of the process that the runner is about to start again.
+    /// The exit code of the process that the runner is about to start again. In the states `stopping` and `failed`, a 0 says that a
+    /// job has done its work, and that its files are not saved.
     #[serde(default)]
     pub last_exit: Option<u8>,
     /// Whether the process has started, but does not accept connections yet.
@@ -36,6 +37,9 @@ pub struct StatusDetails {
     /// What the user should know about the kept files, such as those that a deploy has replaced.
     #[serde(default)]
     pub files_notes: Vec<String>,
+    /// Whether the direct connections to the running process wait for saves. It is `None` if its spec does not ask for that.
+    #[serde(default)]
+    pub is_relayed: Option<bool>,
     /// Whether the placement is stopping only because its emergency stop was resumed before its process had exited.
     #[serde(default)]
     pub resumed_while_stopping: bool,
@@ -52,6 +56,7 @@ named!(
         "last_exit",
         "not_listening",
         "files_notes",
+        "is_relayed",
         "resumed_while_stopping",
         "from_text"
     ]
@@ -76,6 +81,7 @@ impl StatusDetails {
             last_exit: self.last_exit,
             not_listening: self.not_listening,
             files_notes: notes.filter(|note| !note.is_empty()).collect(),
+            is_relayed: self.is_relayed,
             resumed_while_stopping: false,
             from_text: false,
         }

@@ -70,7 +70,11 @@ impl State {
             };
             (used.went_back, used.was_stateless) = (Some(went_back), self.is_stateless(replica));
             self.touch_agent(replica.agent);
-            self.report_loss(replica, &went_back.describe());
+            let what = match self.agent(replica.agent) {
+                Some(agent) => agent.spec.describe_going_back(went_back),
+                None => went_back.describe(),
+            };
+            self.report_loss(replica, &what);
             // This forgets the open directory, and the pool may not have given its dead container up yet.
             let left = used.open_in.and_then(|id| self.containers.get(&id));
             if let Some(left) = left
@@ -123,9 +127,10 @@ impl State {
         let active = self.active(replica).filter(|_| is_writing);
         let open_in = active.map(|one| one.container);
         let spec = active.and_then(|one| self.spec_of(one));
+        let is_relayed = self.is_relayed(replica) == Some(true);
         let sync_save = self
             .checkpoint(replica)
-            .filter(|_| spec.is_some_and(|spec| spec.saves_all_acknowledged()))
+            .filter(|_| spec.is_some_and(|spec| spec.saves_all_acknowledged(is_relayed)))
             .map(|latest| latest.version);
         let used = self.directory_use(replica);
         if (used.open_in, used.sync_save) != (open_in, sync_save) {
