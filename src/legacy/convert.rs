@@ -120,7 +120,8 @@ fn container(old: &old::Container, manager: ManagerId, now: Timestamp) -> Contai
         cut_off: None,
         joined_with: None,
         may_add_engine: false,
-        offered_engine: None
+        offered_engine: None,
+        outages: 0
     })
 }
 

@@ -34,12 +34,38 @@ pub enum MigrationCause {
     Operator,
     /// The replica's container is being drained.
     Drain,
-    /// The cluster is being rebalanced.
+    /// An operator requested a rebalance.
     Rebalance,
     /// A rollout is replacing the replica. The target may be its current container.
     Update,
     /// The replica was preempted by one with a higher priority.
     Preemption,
+    /// The leader is evening out the load by itself.
+    AutoRebalance,
+    /// The replica's container no longer meets its constraints, its anti-affinity or its `spread`.
+    Repair,
+    /// The replica returns to its previous container, because it failed after a migration.
+    Rollback,
+    /// The replica's container was lost or has stopped. The migration is recorded as done when the replica has a new container.
+    Failover,
+}
+
+impl MigrationCause {
+    /// The cluster version that introduced it.
+    pub(crate) fn since(self) -> u16 {
+        match self {
+            Self::AutoRebalance | Self::Repair | Self::Rollback | Self::Failover => 5,
+            _ => crate::Versions::FLOOR,
+        }
+    }
+}
+
+/// A container in which a replica failed after it was moved there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedTarget {
+    pub container: ContainerId,
+    /// Log time of the failure.
+    pub at: Timestamp,
 }
 
 // The transitions between steps are in `state/migrations/saga.rs`.
@@ -62,7 +88,8 @@ pub enum MigrationStep {
     Done,
     /// The migration was abandoned before the cutover.
     Undone,
-    /// The replica failed to start or crashed after the cutover. It recovers from its checkpoint, as after any crash.
+    /// The replica failed to start or crashed after the cutover. A rollback takes it back if that is possible, and
+    /// otherwise it recovers as after any crash.
     Failed,
 }
 
@@ -116,11 +143,21 @@ pub struct Migration {
     pub running_at: Option<Timestamp>,
     /// The revision of its last change.
     pub version: Revision,
+    /// Whether the replica returns to `from` if its new process fails. Once the migration has failed, whether it did.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolls_back: bool,
 }
 
 named!(
     Migration,
-    omit & ["overlaps", "failure", "crowded_out", "frozen_at", "running_at"]
+    omit & [
+        "overlaps",
+        "failure",
+        "crowded_out",
+        "frozen_at",
+        "running_at",
+        "rolls_back"
+    ]
 );
 
 /// What happens to a drain that misses its deadline.

@@ -8,7 +8,8 @@ use serde::{
 };
 
 use crate::{
-    AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, StatusDetails, Timestamp,
+    AgentId, AgentState, ContainerId, FailedTarget, Prefetch, ProcessActivity, Revision, StatusDetails,
+    Timestamp,
     encoding::named::{Reader, Whole, Writer, named},
     primitives::id::typed_id,
     sentences,
@@ -89,6 +90,12 @@ pub struct Replica {
     /// Whether a job has failed only because its result is not known.
     #[serde(default)]
     pub outcome_unknown: bool,
+    /// The containers in which it failed after a move, oldest first. Empty before cluster version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoids: Vec<FailedTarget>,
+    /// Whether `previous` ended with its container, so that the next placement is a failover. False before cluster version 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_over: bool,
 }
 
 named!(
@@ -107,7 +114,9 @@ named!(
         "earlier_restarts",
         "restarted_at",
         "attempts",
-        "outcome_unknown"
+        "outcome_unknown",
+        "avoids",
+        "fails_over"
     ]
 );
 

@@ -205,6 +205,7 @@ impl Command {
                     ..
                 },
             ) => spec.since(),
+            Self::Migration(MigrationCommand::Begin(wanted)) => wanted.cause.since(),
             #[cfg(feature = "planted")]
             Self::Cluster(ClusterCommand::Newer(_)) => crate::next::SINCE,
             _ => crate::Versions::FLOOR,

@@ -163,6 +163,9 @@ pub enum HealthStatus {
 /// What a record takes without what [`Container::bytes`] looks at, about.
 const RECORD_BYTES: u64 = 1 << 10;
 
+/// A container that has been ready for this long is no longer suspected of flapping.
+pub const RETURN_MEMORY: Duration = Duration::from_secs(24 * 3600);
+
 /// A container in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -264,6 +267,9 @@ pub struct Container {
     pub version: Revision,
     /// Log time of its registration.
     pub registered_at: Timestamp,
+    /// How often it was lost or stopped since it was last ready for [`RETURN_MEMORY`]. Zero before cluster version 5.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub outages: u8,
 }
 
 named!(
@@ -301,9 +307,14 @@ named!(
         "cut_off",
         "joined_with",
         "may_add_engine",
-        "offered_engine"
+        "offered_engine",
+        "outages"
     ]
 );
+
+fn is_zero(count: &u8) -> bool {
+    *count == 0
+}
 
 impl Container {
     /// About how many bytes of memory it takes, by the texts that others choose. As with [`AgentSpec::bytes`], every

@@ -53,6 +53,9 @@ const MAX_DISK: u64 = 1 << 60;
 /// How much of a disk has to become free or full until it is worth telling: a twentieth.
 const DISK_STEPS: u64 = 20;
 
+/// The same as a part of the free space: an eighth.
+const FREE_STEPS: u64 = 8;
+
 /// A disk is full with less free space than this, or than a twentieth of its size if that is less.
 const MIN_FREE_DISK: u64 = 128 << 20;
 
@@ -150,7 +153,7 @@ impl HostInfo {
     }
 
     /// Whether two inspections found the same. Free space changes all the time, so it counts only if it differs by a twentieth of
-    /// the disk, or if only one of them found the disk full.
+    /// the disk or an eighth of the free space, or if only one of them found the disk full.
     pub fn says_the_same(&self, other: &Self) -> bool {
         let alike = |one: &Self| Self {
             number: 0,
@@ -158,7 +161,9 @@ impl HostInfo {
             ..one.clone()
         };
         let moved = self.disk_free_bytes.abs_diff(other.disk_free_bytes);
-        moved <= self.disk_bytes / DISK_STEPS
+        // The scheduler compares the free space with the size of files, so it needs more precision as the disk fills.
+        let free = self.disk_free_bytes.max(other.disk_free_bytes);
+        moved <= (self.disk_bytes / DISK_STEPS).min(free / FREE_STEPS)
             && self.is_disk_full() == other.is_disk_full()
             && alike(self) == alike(other)
     }
@@ -395,6 +400,11 @@ mod tests {
         assert!(one.says_the_same(&other), "a little less disk");
         other.disk_free_bytes -= 2 << 30;
         assert!(!one.says_the_same(&other));
+        let with_free = |gib: u64| HostInfo {
+            disk_free_bytes: gib << 30,
+            ..honest()
+        };
+        assert!(!with_free(1).says_the_same(&with_free(4)), "a nearly full disk");
         other = HostInfo {
             interpreters: [("python3".into(), "3.12.0".into())].into(),
             ..one.clone()

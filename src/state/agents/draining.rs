@@ -26,7 +26,10 @@ impl State {
         // A placement that is neither moved nor replaced was surplus when its stop began. A rollback makes a replaced one current again.
         let is_rolling = agent.rollout.as_ref().is_some_and(|one| !one.state.is_complete());
         let is_surplus = migration.map_or(!is_rolling && !agent.is_outdated(placement), |one| {
-            one.cause == MigrationCause::Rebalance
+            matches!(
+                one.cause,
+                MigrationCause::Rebalance | MigrationCause::AutoRebalance
+            )
         });
         match self.has_substitute(agent, placement) {
             _ if !agent.wants(replica.ordinal) => agent.spec.surplus_drain_seconds(),

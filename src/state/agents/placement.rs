@@ -48,7 +48,7 @@ impl State {
         {
             return false;
         }
-        self.add_placement(id, binding.generation, binding.container, PlacementRole::Active);
+        self.place_replica(&agent.clone(), id, binding.container);
         true
     }
 
@@ -101,6 +101,7 @@ impl State {
         self.release_letters(id, false);
         self.change_replica(id, |replica| {
             (replica.epoch, replica.reason, replica.unschedulable) = (epoch, None, false);
+            replica.fails_over = false;
         });
         self.count_placement(id);
     }
@@ -232,6 +233,7 @@ impl State {
         let reason: Arc<str> = reason.into();
         for placement in self.placements_in(id).cloned().collect::<Vec<_>>() {
             if self.spec_of(&placement).is_some_and(|spec| which(spec)) {
+                self.await_failover(&placement);
                 self.end_placement(&placement, Some(reason.clone()));
             }
         }

@@ -96,7 +96,7 @@ impl State {
         replica: ReplicaId,
         candidates: &mut Peekable<impl Iterator<Item = &'a Arc<Container>>>,
     ) -> bool {
-        let applicant = FeasibilityChecker::of(self, agent);
+        let applicant = FeasibilityChecker::of(self, agent).with_files(replica);
         while candidates
             .next_if(|one| self.admits(agent, &applicant, one).is_err())
             .is_some()

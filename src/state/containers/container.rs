@@ -10,7 +10,7 @@ use crate::{
     engines::{adopt, locate},
     model::{
         Capabilities, CapacityBounds, Container, ContainerId, ContainerLabels, ContainerState, HealthStatus,
-        IncarnationRecord, Labels, Name, Networks, ObjectKind, Resources,
+        IncarnationRecord, Labels, Name, Networks, ObjectKind, RETURN_MEMORY, Resources, Timestamp,
     },
 };
 
@@ -232,6 +232,7 @@ impl State {
             offered_engine: None,
             version: self.revision,
             registered_at: self.now,
+            outages: 0,
         }
     }
 
@@ -250,6 +251,9 @@ impl State {
         let before = self.containers.get(&container.id);
         if before.is_none_or(|before| before.state != container.state) {
             container.since = self.now;
+        }
+        if let Some(before) = before.filter(|_| self.is_v5()) {
+            count_outage(before, &mut container, self.now);
         }
         self.index.note_container(&container);
         let container = Arc::new(container);
@@ -307,6 +311,17 @@ impl State {
     /// The placements in a container, if there are any.
     pub fn placed(&self, id: ContainerId) -> Option<&Placed> {
         self.index.placed.get(&id)
+    }
+}
+
+/// Counts a change of state by which a container loses its replicas.
+fn count_outage(before: &Container, after: &mut Container, now: Timestamp) {
+    use ContainerState::{Lost, Ready, Stopped, Suspect};
+    if before.state == Ready && after.state != Ready && now.since(before.since) >= RETURN_MEMORY {
+        after.outages = 0;
+    }
+    if matches!((before.state, after.state), (Ready | Suspect, Lost | Stopped)) {
+        after.outages = after.outages.saturating_add(1);
     }
 }
 

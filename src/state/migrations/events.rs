@@ -9,6 +9,8 @@ use crate::{
 
 pub(crate) fn of_migration(state: &State, old: Option<&Migration>, new: &Migration) -> Option<TypeAndReason> {
     let (what, reason) = match new.step {
+        // The events of the replica's placements tell of a failover.
+        _ if new.cause == MigrationCause::Failover => return None,
         MigrationStep::Done => (EventType::MigrationDone, state.awaited(new)),
         MigrationStep::Undone => (EventType::MigrationUndone, state.awaited(new)),
         MigrationStep::Failed => (EventType::MigrationFailed, state.awaited(new)),
@@ -22,6 +24,10 @@ pub(crate) fn of_migration(state: &State, old: Option<&Migration>, new: &Migrati
                 MigrationCause::Rebalance => "a rebalance",
                 MigrationCause::Update => reasons.cause_rollout(),
                 MigrationCause::Preemption => reasons.cause_preemption(),
+                MigrationCause::AutoRebalance => "an automatic rebalance",
+                MigrationCause::Repair => "a placement rule",
+                MigrationCause::Rollback => "a rollback",
+                MigrationCause::Failover => "a failover",
             };
             (
                 EventType::MigrationStarted,

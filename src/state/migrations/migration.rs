@@ -108,7 +108,7 @@ impl State {
         self.movable_for(source.replica, MigrationCause::Update).is_ok() && self.has_turn(source).is_ok()
     }
 
-    fn moving_of(&self, agent: AgentId) -> usize {
+    pub(crate) fn moving_of(&self, agent: AgentId) -> usize {
         let of = |ordinal| ReplicaId { agent, ordinal };
         self.index.moving.range(of(0)..=of(u32::MAX)).count()
     }
@@ -132,7 +132,10 @@ impl State {
             .get(&wanted.from)
             .and_then(|from| from.drain.as_ref());
         let still_wanted = match wanted.cause {
-            MigrationCause::Operator => true,
+            MigrationCause::Operator | MigrationCause::Repair => true,
+            MigrationCause::AutoRebalance => self.rebalance.is_none(),
+            // Only apply creates these.
+            MigrationCause::Rollback | MigrationCause::Failover => false,
             MigrationCause::Drain => {
                 drain.is_some_and(|drain| drain.state == DrainState::Draining)
                     && !self.awaits_job(source, self.now)
@@ -148,7 +151,9 @@ impl State {
         let agent = without
             .agent(wanted.replica.agent)
             .ok_or("the replica is not placed in a container")?;
-        let fits = FeasibilityChecker::of(&without, agent).check(to);
+        let fits = FeasibilityChecker::of(&without, agent)
+            .with_files(wanted.replica)
+            .check(to);
         fits.map_err(|why| format!("container `{}` cannot host the replica ({why})", to.name))?;
         self.has_turn(source)?;
         Ok(source.clone())
@@ -173,24 +178,9 @@ impl State {
             .into_iter()
             .all(|spec| spec.is_some_and(|spec| spec.may_overlap() && !spec.has_saves()));
         self.put_migration(Migration {
-            id,
-            replica,
-            agent: name,
-            cause: wanted.cause,
-            source: source.id,
-            from: source.container,
-            target,
-            to: wanted.to,
             overlaps,
-            step: MigrationStep::Prepare,
-            failure: None,
-            crowded_out: false,
-            began: self.revision,
-            began_at: self.now,
-            stepped_at: self.now,
-            frozen_at: None,
-            running_at: None,
-            version: self.revision,
+            rolls_back: self.is_reversible(&agent, &source, wanted.cause),
+            ..self.new_migration(&agent, wanted, source.id, target)
         });
         if let Some(rebalance) = self
             .rebalance
@@ -232,7 +222,7 @@ impl State {
         self.migrations.insert(migration.id, Arc::new(migration));
     }
 
-    fn forget_oldest_migration(&mut self) {
+    pub(super) fn forget_oldest_migration(&mut self) {
         let oldest = self.migrations.values().find(|one| one.step.is_terminal());
         if let Some(oldest) = oldest.filter(|_| self.migrations.len() > KEPT).cloned() {
             self.migrations.remove(&oldest.id);

@@ -7,4 +7,5 @@ pub(super) mod drain_index;
 pub(super) mod events;
 mod eviction;
 pub(super) mod migration;
+mod recovery;
 pub(super) mod saga;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  prepare ──> freeze ══cutover══> verify ──> release ──> done
-//!     │          │                   └───────────┴──────> failed
+//!     │          │                   └───────────┴──────> failed ──> a new migration back
 //!     │          └──> undo ──┐
 //!     └──────────────────────┴──> undone
 //! ```
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::{
     State,
-    agents::fit::{FeasibilityChecker, FilterFailure},
+    agents::fit::FilterFailure,
     cluster::quota::bounded,
     model::{
         AgentState, Container, ContainerState, Migration, MigrationCause, MigrationStep, Placement,
@@ -74,7 +74,7 @@ pub(crate) const SAGA: [Row; 5] = [
     },
     // The target has the epoch, and starts from the latest checkpoint.
     // Race: the source comes back from a partition. Its placement is over or outgoing, and its effects are refused by their epoch.
-    // No undo: the target may have acted. The replica is restarted or placed anew as after any crash, from its checkpoint.
+    // No undo: the target may have acted. A rollback is another migration. Without one, the replica recovers as after any crash.
     Row {
         step: MigrationStep::Verify,
         look: verified,
@@ -90,7 +90,7 @@ pub(crate) const SAGA: [Row; 5] = [
         },
         back: |state, migration| {
             release_source(state, migration);
-            MigrationStep::Failed
+            fail(state, migration)
         },
     },
     // Only a source that overlaps is still there. Its room is free once its runner says that it has ended.
@@ -99,8 +99,11 @@ pub(crate) const SAGA: [Row; 5] = [
     Row {
         step: MigrationStep::Release,
         look: released,
-        forward: |_, _| MigrationStep::Done,
-        back: |_, _| MigrationStep::Failed,
+        forward: |_, migration| match migration.failure {
+            None => MigrationStep::Done,
+            Some(_) => MigrationStep::Failed,
+        },
+        back: fail,
     },
 ];
 
@@ -111,8 +114,9 @@ fn row(migration: &Migration) -> Option<&'static Row> {
 impl State {
     /// Takes all steps of migrations that are due.
     pub(crate) fn advance_migrations(&mut self) {
-        for id in self.index.moving.clone().values() {
-            while let Some(known) = self.migrations.get(id).cloned()
+        for replica in self.index.moving.clone().keys() {
+            // A rollback takes the place of the migration that has failed.
+            while let Some(known) = self.last_migration(*replica).cloned()
                 && let Some(row) = row(&known)
             {
                 match self.look(row, &known, self.now) {
@@ -133,6 +137,8 @@ impl State {
     /// Takes the way back from the step that a migration is at.
     pub(super) fn give_up(&mut self, known: &Migration, why: &str) {
         let mut failed = known.clone();
+        // A second failure means that the old process has not exited, so its container has no room for the replica.
+        failed.rolls_back &= known.failure.is_none() && self.has_failed_target(known);
         failed.failure.get_or_insert_with(|| bounded(why));
         let is_open = self
             .containers
@@ -151,7 +157,11 @@ impl State {
     fn take(&mut self, known: &Migration, way: fn(&mut Self, &mut Migration) -> MigrationStep) {
         let mut migration = known.clone();
         migration.step = way(self, &mut migration);
-        self.put_migration(migration);
+        if migration.step == MigrationStep::Failed {
+            self.finish_failed(migration);
+        } else {
+            self.put_migration(migration);
+        }
     }
 
     fn look(&self, row: &Row, migration: &Migration, now: Timestamp) -> Result<bool, String> {
@@ -194,9 +204,18 @@ impl State {
             }
             MigrationStep::Freeze | MigrationStep::Release => format!("its process in `{from}` is stopping"),
             MigrationStep::Undo => self.reasons().migration_undoing(from, failure),
+            MigrationStep::Done if migration.cause == MigrationCause::Failover => {
+                format!("placed in `{to}` because `{from}` became unavailable")
+            }
+            MigrationStep::Done if migration.cause == MigrationCause::Rollback => {
+                format!("moved back from `{from}` to `{to}`")
+            }
             MigrationStep::Done if migration.from == migration.to => format!("replaced in `{to}`"),
             MigrationStep::Done => format!("moved from `{from}` to `{to}`"),
             MigrationStep::Undone => format!("not moved to `{to}`: {failure}"),
+            MigrationStep::Failed if migration.rolls_back => {
+                format!("moved to `{to}`, and then failed, so it returns to `{from}`: {failure}")
+            }
             MigrationStep::Failed => self.reasons().migration_failed(to, failure),
         }
     }
@@ -275,10 +294,18 @@ fn source_is_gone(state: &State, migration: &Migration, _: Timestamp) -> Result<
 }
 
 fn verified(state: &State, migration: &Migration, _: Timestamp) -> Result<bool, String> {
-    Ok(live_target(state, migration)?.state == AgentState::Running)
+    let target = live_target(state, migration)?;
+    // The replica ran well where it was, so it does not wait for the runner's further attempts.
+    if migration.rolls_back && target.restarts > 0 {
+        return Err(target.reason.clone());
+    }
+    Ok(target.state == AgentState::Running)
 }
 
 fn released(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
+    if migration.failure.is_some() {
+        return source_is_gone(state, migration, now);
+    }
     // A target that was stopped, has finished or has lost its container did not fail because of the move.
     let target = state.placements.get(&migration.target);
     let target = target.filter(|one| state.shall_run(one) && one.state != AgentState::Stopped);
@@ -294,7 +321,16 @@ fn released(state: &State, migration: &Migration, now: Timestamp) -> Result<bool
     source_is_gone(state, migration, now)
 }
 
-fn freeze(state: &mut State, migration: &mut Migration) -> MigrationStep {
+/// A source that overlaps still holds its room and its ports, so a rollback waits until it has exited.
+fn fail(state: &mut State, migration: &mut Migration) -> MigrationStep {
+    if migration.rolls_back && state.placements.contains_key(&migration.source) {
+        MigrationStep::Release
+    } else {
+        MigrationStep::Failed
+    }
+}
+
+pub(super) fn freeze(state: &mut State, migration: &mut Migration) -> MigrationStep {
     // The cutover would deliver the source's messages again, so a source that may drain finishes them first.
     let source = state.placements.get(&migration.source);
     migration.overlaps &=
@@ -358,18 +394,11 @@ fn start_source_again(state: &mut State, migration: &mut Migration) -> Migration
         .agents
         .get(&replica.agent)
         .filter(|_| state.is_pending(replica));
-    // A drain that was forced takes nobody back.
     let from = state.containers.get(&migration.from);
-    let from = from.filter(|from| !state.is_forced(from, state.now));
-    if let (Some(agent), Some(from)) = (agent.cloned(), from) {
-        let open = Container {
-            cordoned: None,
-            drain: None,
-            ..(**from).clone()
-        };
-        if FeasibilityChecker::of(state, &agent).check(&open).is_ok() {
-            state.add_placement(replica, agent.generation, open.id, PlacementRole::Active);
-        }
+    if let Some((agent, from)) = agent.zip(from)
+        && state.takes_back(agent, from)
+    {
+        state.add_placement(replica, agent.generation, from.id, PlacementRole::Active);
     }
     MigrationStep::Undone
 }

@@ -30,14 +30,15 @@ pub use self::{
     },
     migrations::{
         drain::{drains, handovers, target},
-        rebalance::{RebalancePlan, imbalance, rebalance},
+        rebalance::{Left, RebalancePlan, automatic_moves, due_rebalance, imbalance, rebalance},
+        repair::{Misplaced, misplaced, repairs},
     },
     pool::{Demand, demands, replacement},
 };
 pub use self::{
     batch::{BatchChange, BatchRejection, BatchTrial},
     failover::failover,
-    migrations::{departure::departure, selector::selector_moves},
+    migrations::departure::departure,
     pool::growths,
 };
 

@@ -12,7 +12,7 @@ use crate::{
     model::{
         AgentId, AgentKind, AgentSpec, AgentState, ContainerId, Desired, FirewallState, HostInfo, Scope,
     },
-    plan::{Planner, Wait, Waits, demands, replacement, selector_moves},
+    plan::{Planner, Wait, Waits, demands, repairs, replacement},
 };
 
 fn deploy(bench: &mut StateFixture, id: u64, name: &str) {
@@ -290,7 +290,7 @@ fn narrowed(version: u16, kind: AgentKind, selector: &str) -> StateFixture {
 #[test]
 fn a_replica_leaves_a_container_that_a_new_selector_excludes() {
     let mut bench = narrowed(4, AgentKind::Service, "team=shop");
-    for command in selector_moves(&bench.state) {
+    for command in repairs(&bench.state) {
         bench.apply(Command::Migration(command)).unwrap();
     }
     (0..5).for_each(|_| bench.runners_report());
@@ -305,7 +305,7 @@ fn a_new_selector_moves_no_job_nothing_without_a_target_and_nothing_before_versi
         (4, AgentKind::Service, "team=nobody"),
         (3, AgentKind::Service, "team=shop"),
     ] {
-        let moves = selector_moves(&narrowed(version, kind, selector).state);
+        let moves = repairs(&narrowed(version, kind, selector).state);
         assert!(moves.is_empty(), "{version} {kind:?} {selector}");
     }
 }
@@ -314,5 +314,5 @@ fn a_new_selector_moves_no_job_nothing_without_a_target_and_nothing_before_versi
 fn a_fact_that_a_runner_has_not_reported_yet_moves_no_replica() {
     let bench = narrowed(4, AgentKind::Service, "platform/arch=arm64");
     assert!(bench.container(1).assessment.is_none());
-    assert!(selector_moves(&bench.state).is_empty());
+    assert!(repairs(&bench.state).is_empty());
 }

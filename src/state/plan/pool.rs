@@ -409,10 +409,10 @@ fn likeness(state: &State, pool: &Pool, engine: Option<EngineId>) -> ContainerTe
     let found = here.or_else(|| {
         let found = records().find_map(|one| one.assessment.clone());
         let mut found = found.or_else(|| pool.found.clone())?;
-        if found.disk_full {
-            // That was another engine's disk, or an earlier time.
-            Arc::make_mut(&mut found).disk_full = false;
-        }
+        // That was another engine's disk, or an earlier time. A size of 0 is unknown.
+        let disk = Arc::make_mut(&mut found);
+        disk.disk_full = false;
+        disk.disk_bytes = 0;
         let worker = engine.and_then(|engine| state.worker_of(engine)?.assessment.as_ref());
         if let Some(worker) = worker.filter(|worker| worker.cpus > 0 && worker.memory_bytes > 0) {
             let host = Arc::make_mut(&mut found);

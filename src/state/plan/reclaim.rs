@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    migrations::selector::misplaced,
+    migrations::repair::misplaced,
     pool::{image_of, is_coming},
 };
 use crate::{
@@ -65,7 +65,7 @@ pub(super) fn reclaim(state: &State, pool: &Pool) -> Option<PoolStep> {
     None
 }
 
-/// A state in which the replicas that a drain can't move, a roll-out can't replace, or a namespace's selector excludes, wait for a
+/// A state in which the replicas that a drain can't move, a roll-out can't replace, or a placement rule excludes, wait for a
 /// container, as others do.
 pub(super) fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     let is_stuck = |one: &&Arc<Container>| one.drain.as_ref().is_some_and(|drain| drain.obstacle.is_some());
@@ -77,7 +77,7 @@ pub(super) fn with_stranded_waiting(state: &Arc<State>) -> Arc<State> {
     // A placement may be both, and must be ended only once.
     let stranded: BTreeMap<_, _> = stranded
         .chain(state.held_back())
-        .chain(misplaced(state))
+        .chain(misplaced(state).map(|one| one.placement))
         .map(|one| (one.id, one))
         .collect();
     stranded

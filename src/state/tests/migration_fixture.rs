@@ -134,6 +134,44 @@ impl StateFixture {
         .unwrap();
     }
 
+    /// The runner of a container reports its machine, and a disk of 200 MiB with so many MiB free.
+    pub(crate) fn describe(&mut self, id: u64, machine: &str, free_mib: u64) {
+        let mut host = HostInfo {
+            number: self.revision,
+            machine: Some(machine.into()),
+            disk_bytes: 200 << 20,
+            disk_free_bytes: free_mib << 20,
+            ..HostInfo::default()
+        };
+        host.disk_full = host.is_disk_full();
+        self.assess(id, self.container(id).boot, host).unwrap();
+    }
+
+    /// Replaces an operator's labels of a container with ones such as `zone=a,ssd=yes`.
+    pub(crate) fn relabel(&mut self, id: u64, labels: &str) {
+        let pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
+        let (labels, _) = Labels::lenient(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let command = ContainerCommand::Label {
+            id: ContainerId(id),
+            labels,
+            condition: Precondition::Any,
+        };
+        self.container_command(command).unwrap();
+    }
+
+    pub(crate) fn scale(&mut self, agent: u64, replicas: u32) {
+        self.apply(changing(agent, AgentEdit::Scale(replicas))).unwrap();
+    }
+
+    /// The active process of a replica saves so many MiB of files.
+    pub(crate) fn save_files(&mut self, replica: ReplicaId, mib: u8) {
+        let writer = writer(&self.state, self.state.active(replica).unwrap());
+        let mut files = stored(mib);
+        files.blob.bytes = u64::from(mib) << 20;
+        self.apply(saving(replica, Some(writer), files, Precondition::Any))
+            .unwrap();
+    }
+
     /// Opens the state directory of a running replica.
     pub(crate) fn open_directory(&mut self, replica: ReplicaId) {
         let (writer, restore) = (writer(&self.state, self.state.active(replica).unwrap()), Some(1));

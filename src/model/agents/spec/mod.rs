@@ -143,7 +143,8 @@ pub struct AgentSpec {
     /// How a replica is handed over during a migration.
     #[serde(default)]
     pub handover: Handover,
-    /// Whether a rebalance may move the agent. By default, only `at_least_once` agents are moved.
+    /// Whether replicas move to even out the load: `true` by themselves, `false` never, not even to restore `spread`. By default,
+    /// `at_least_once` replicas move by themselves, and exclusive ones when a rebalance is requested.
     #[serde(default)]
     pub rebalance: Option<bool>,
     /// The topics that the agent subscribes to.

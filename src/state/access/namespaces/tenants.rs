@@ -8,11 +8,10 @@
 
 use std::sync::Arc;
 
-use super::owned;
 use crate::{
     State,
     model::{
-        Agent, AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
+        AgentId, Container, ContainerId, HostInfo, MACHINE_KEY, Namespace, NamespaceName, POOL_LABEL,
         Placement, Scope, split_image_key,
     },
 };
@@ -35,16 +34,8 @@ impl State {
     }
 
     /// Whether a selector of a namespace may require a replica to move.
-    pub fn has_namespace_selectors(&self) -> bool {
+    pub(crate) fn has_namespace_selectors(&self) -> bool {
         self.namespaces_with_selector().next().is_some()
-    }
-
-    /// The agents of a namespace, by name.
-    pub(crate) fn agents_owned_by<'a>(
-        &'a self,
-        name: &'a NamespaceName,
-    ) -> impl Iterator<Item = &'a Arc<Agent>> {
-        owned(&self.index.agent_names, name, None).filter_map(move |(_, id)| self.agent(*id))
     }
 
     /// The first term of a namespace's selector that a container does not meet.

@@ -102,4 +102,11 @@ pub enum FilterFailure<'a> {
         /// That user.
         user: &'a str,
     },
+    /// The container's disk has no room for the replica's files.
+    NoDiskRoom {
+        /// The size of the files, in bytes.
+        needs: u64,
+        /// The bytes that the disk can take before it is full.
+        free: u64,
+    },
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use super::FilterFailure;
 
+const MIB: u64 = 1 << 20;
+
 // A migration stores the texts of `Cordoned`, `Drained` and `DiskFull` as its failure: reword those through `Reasons`.
 impl fmt::Display for FilterFailure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,6 +29,12 @@ impl fmt::Display for FilterFailure<'_> {
             Self::UserWithdrawn { user } => write!(f, "its namespace may no longer use the user `{user}`"),
             Self::Mismatch { term, .. } => write!(f, "does not match `{term}`"),
             Self::NoRoom { needs, free } => write!(f, "insufficient capacity: needs {needs}, {free} free"),
+            Self::NoDiskRoom { needs, free } => write!(
+                f,
+                "has no room for the replica's files: they need {} MiB of disk, and {} MiB are available",
+                needs.div_ceil(MIB),
+                free / MIB
+            ),
             Self::AntiAffinity { agent, by } => write!(f, "a replica of `{agent}` is in the same {by}"),
             Self::PortTaken { port } => write!(f, "another agent listens on port {port}"),
             Self::SameEngine => f.write_str(
@@ -76,6 +84,9 @@ impl FilterFailure<'_> {
         if let (Self::NoRoom { free, .. }, Self::NoRoom { free: more, .. }) = (&mut *self, other) {
             *free = free.larger_of(*more);
         }
+        if let (Self::NoDiskRoom { free, .. }, Self::NoDiskRoom { free: more, .. }) = (&mut *self, other) {
+            *free = (*free).max(*more);
+        }
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
@@ -86,7 +97,9 @@ impl FilterFailure<'_> {
             Self::Cordoned { .. } => "run `quorate container uncordon` on one of them, or add a container",
             Self::Drained => "run `quorate container undrain` on one of them, or add a container",
             Self::Unhealthy => "`docker inspect` shows why the health check fails",
-            Self::DiskFull => "free up disk space on one of them, or add a container",
+            Self::DiskFull | Self::NoDiskRoom { .. } => {
+                "free up disk space on one of them, or add a container"
+            }
             Self::Reserved => "add a container, or give the agent an `image`",
             Self::OtherImage { .. } | Self::OtherDigest | Self::OtherService | Self::SameEngine => {
                 "`quorate pool ls` shows the pool of its image"
@@ -152,6 +165,11 @@ impl FilterFailure<'_> {
                 };
                 format!("{n} {has} insufficient capacity (needs {needs}, at most {free} free{apart})")
             }
+            Self::NoDiskRoom { needs, free } => format!(
+                "{n} {has} no room for its files (they need {} MiB of disk, at most {} MiB available)",
+                needs.div_ceil(MIB),
+                free / MIB
+            ),
             Self::AntiAffinity { agent, by } => format!("{n} {has} a replica of `{agent}` in the same {by}"),
             Self::PortTaken { port } => format!("{n} {has} port {port} in use"),
             Self::SameEngine => format!("{n} {is} on the engine of another replica"),

@@ -10,6 +10,7 @@
 
 mod dependencies;
 mod failure;
+mod files;
 mod messages;
 
 pub use self::failure::FilterFailure;
@@ -72,6 +73,8 @@ pub struct FeasibilityChecker<'a> {
     awaits_reboot: bool,
     agent: AgentId,
     replica: Option<ReplicaId>,
+    /// The replica whose files must fit on the disk.
+    files_of: Option<ReplicaId>,
     service: Option<String>,
     awaited: Option<&'a Dependency>,
     withdrawn_user: Option<&'a str>,
@@ -97,6 +100,7 @@ impl<'a> FeasibilityChecker<'a> {
             awaits_reboot: false,
             agent: agent.id,
             replica: None,
+            files_of: None,
             service,
             awaited: state.unmet_dependency(agent),
             withdrawn_user: spec.user.as_deref().filter(|user| agent.has_lost_user(user)),
@@ -115,8 +119,14 @@ impl<'a> FeasibilityChecker<'a> {
             rebooted: self.state.rebooted_container(replica),
             awaits_reboot: self.state.rebooting_container(replica).is_some(),
             replica: Some(replica),
-            ..self
+            ..self.with_files(replica)
         }
+    }
+
+    /// Also requires disk space for one replica's files.
+    pub(crate) fn with_files(self, replica: ReplicaId) -> Self {
+        let files_of = Some(replica);
+        Self { files_of, ..self }
     }
 
     /// Whether one more replica may be placed there: the whole pipeline.
@@ -156,6 +166,9 @@ impl<'a> FeasibilityChecker<'a> {
         }
         self.namespace_selector(offer.container)?;
         left(needs, offer)?;
+        if let Some(replica) = self.files_of.filter(|_| self.tie.is_none()) {
+            self.state.check_room_for_files(replica, offer.container)?;
+        }
         let capabilities = &offer.container.capabilities;
         if self.spec.needs_new_runner() && capabilities.has_old_runner() {
             return Err(FilterFailure::OldRunner);

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The topology keys by which an agent's replicas are kept apart, the more important one first.
-fn spread_keys(spec: &AgentSpec) -> Vec<&str> {
+pub(in crate::plan) fn spread_keys(spec: &AgentSpec) -> Vec<&str> {
     let by_default = spec.affinity.is_empty() && (2..=MAX_SPREAD_BY_DEFAULT).contains(&spec.replicas);
     match (spec.spread.as_deref(), spec.strategy) {
         (Some(Domain::CONTAINER), _) | (None, Strategy::Spread) => vec![Domain::CONTAINER, MACHINE_KEY],
@@ -41,10 +41,10 @@ pub(super) fn is_particular(state: &State, agent: &Agent) -> bool {
         || state.has_new_saves(agent.id)
         || !spec.depends_on.is_empty()
         || !(spec.affinity.is_empty() && spec.anti_affinity.is_empty() && spec.ports.is_empty())
-        || agent.replicas.iter().any(|replica| replica.moves > 0)
+        || agent.replicas.iter().any(|replica| replica.moves > 0 || !replica.avoids.is_empty())
         || agent
             .replica_ids()
-            .any(|id| state.full_homes(id).next().is_some())
+            .any(|id| state.full_homes(id).next().is_some() || state.files_bytes(id) > 0)
 }
 
 /// The rank of a container that passed the filters. Fields are compared in order, and the lowest rank is chosen.
@@ -53,6 +53,7 @@ pub(in crate::plan) struct CandidateRank {
     /// Starting anywhere but with its open state directory loses the writes since the last save.
     loses_writes: bool,
     disk_full: bool,
+    /// The replica has just crashed here, or failed after it was moved here.
     crashed_here: bool,
     /// The number of the agent's own replicas near the container, for each of its [`spread_keys`].
     crowd: [usize; 3],
@@ -72,6 +73,7 @@ pub(in crate::plan) struct Choice<'a> {
     strategy: Strategy,
     has_namespace: bool,
     crashed_in: Option<ContainerId>,
+    failed_in: Vec<ContainerId>,
     has_directory: Option<ContainerId>,
     /// The container that the replica has just left, which has its bundles and its files.
     has_cache: Option<ContainerId>,
@@ -102,6 +104,11 @@ impl<'a> Choice<'a> {
             strategy: spec.strategy,
             has_namespace: state.namespace_of(&spec.name).is_some(),
             crashed_in: crashed.map(|(_, container)| container),
+            failed_in: replica
+                .iter()
+                .flat_map(|one| &one.avoids)
+                .map(|one| one.container)
+                .collect(),
             has_directory: None,
             has_cache: previous.filter(|_| spec.bundles.is_some() || spec.has_saves()),
             has_saves: spec.has_saves(),
@@ -118,7 +125,7 @@ impl<'a> Choice<'a> {
         let near = |company: &TopologyCounts<'a>| company.near(container);
         Ok(CandidateRank {
             disk_full: container.assessment.as_ref().is_some_and(|host| host.disk_full),
-            crashed_here: self.crashed_in == Some(container.id),
+            crashed_here: self.crashed_in == Some(container.id) || self.failed_in.contains(&container.id),
             loses_writes: self.has_directory.is_some_and(|id| id != container.id),
             crowd: std::array::from_fn(|at| self.crowd.get(at).map_or(0, near)),
             friends: Reverse(self.friends.iter().map(near).sum()),
@@ -154,6 +161,12 @@ impl<'a> Choice<'a> {
             has_directory: self.state.open_directory_of(replica),
             ..self
         }
+    }
+
+    /// Also requires disk space for one replica's files.
+    pub(in crate::plan) fn with_files(self, replica: ReplicaId) -> Self {
+        let applicant = self.applicant.with_files(replica);
+        Self { applicant, ..self }
     }
 
     /// Takes this container only where no other one fits.

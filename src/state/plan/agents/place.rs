@@ -394,6 +394,7 @@ impl<'a> Turn<'a> {
 /// Whether later replicas of a line may fit where this one does not, because of its files.
 fn has_own_restriction(state: &State, id: ReplicaId, line: &BTreeSet<ReplicaId>) -> bool {
     state.tie(id).is_some()
+        || state.files_bytes(id) > 0
         || state.rebooting_container(id).is_some()
         || line
             .range(id..)

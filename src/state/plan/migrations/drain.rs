@@ -1,12 +1,16 @@
 //! Where a replica moves to, and the next moves of all drains, roll-outs and preemptions.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use crate::{
     State,
     command::{Command, MigrationCommand, Move},
     model::{
-        AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
+        Agent, AgentId, ContainerId, DrainState, Migration, MigrationCause, MigrationStep, Placement,
         text::{sanitize, without_output},
     },
     plan::agents::choice::Choice,
@@ -15,12 +19,23 @@ use crate::{
 /// Between a migration that was undone and the next try.
 const AFTER_UNDO: Duration = Duration::from_secs(5);
 
+/// How long a drain or a repair avoids a container in which a moved replica of the agent has failed.
+const AVOIDED: Duration = Duration::from_secs(3600);
+
 /// The container that a placement's replica would get if it had to go elsewhere now. One to which its last migration did not get is
 /// taken last.
 ///
 /// # Errors
 /// Why no other container fits.
 pub fn target(state: &State, source: &Arc<Placement>) -> Result<ContainerId, String> {
+    target_among(state, source, |_| true)
+}
+
+pub(super) fn target_among(
+    state: &State,
+    source: &Arc<Placement>,
+    is_candidate: impl Fn(ContainerId) -> bool,
+) -> Result<ContainerId, String> {
     if state.counts().containers < 2 {
         return Err("there is no other container".into());
     }
@@ -28,9 +43,33 @@ pub fn target(state: &State, source: &Arc<Placement>) -> Result<ContainerId, Str
     let agent = without
         .agent(source.replica.agent)
         .ok_or("the replica is not placed in a container")?;
-    let choice = Choice::of(&without, agent, None).avoiding(undone(state, source).map(|last| last.to));
-    let best = choice.best_of(|id| id != source.container);
-    best.map_err(|why| why.to_string())
+    let choice = Choice::of(&without, agent, None)
+        .with_files(source.replica)
+        .avoiding(undone(state, source).map(|last| last.to));
+    let is_other = |id| id != source.container && is_candidate(id);
+    let failed = failed_targets(state, agent, AVOIDED);
+    if !failed.is_empty()
+        && let Ok(best) = choice.best_of(|id| is_other(id) && !failed.contains(&id))
+    {
+        return Ok(best);
+    }
+    let best = choice.best_of(is_other).map_err(|why| why.to_string())?;
+    if failed.contains(&best) {
+        let name = state.container_name(best);
+        return Err(format!(
+            "no container fits except where the agent failed in the last hour; `quorate agent migrate {} --replica {} --to {name}` \
+             tries that again",
+            agent.spec.name, source.replica.ordinal
+        ));
+    }
+    Ok(best)
+}
+
+/// The containers in which a replica of an agent has lately failed after it was moved there.
+pub(super) fn failed_targets(state: &State, agent: &Agent, within: Duration) -> BTreeSet<ContainerId> {
+    let all = agent.replicas.iter().flat_map(|replica| &replica.avoids);
+    let recent = all.filter(|one| state.now().since(one.at) < within);
+    recent.map(|one| one.container).collect()
 }
 
 fn undone<'a>(state: &'a State, source: &Placement) -> Option<&'a Arc<Migration>> {
@@ -118,13 +157,15 @@ pub(super) fn plan_move(
     {
         return Err(without_output(&supposed.awaited(last)));
     }
+    // A replica with larger files may not fit where another one does.
+    let is_like_others = supposed.files_bytes(replica) == 0;
     if let Some(why) = stopped.get(&replica.agent) {
         return Err(why.clone());
     }
     supposed.has_turn(source)?;
     let to = target(supposed, source)
         .map_err(|why| pool_trouble(supposed, replica.agent).unwrap_or(why))
-        .inspect_err(|why| drop(stopped.insert(replica.agent, why.clone())))?;
+        .inspect_err(|why| stopped.extend(is_like_others.then(|| (replica.agent, why.clone()))))?;
     let begin = MigrationCommand::Begin(Move {
         replica,
         from: source.container,

@@ -238,9 +238,10 @@ fn a_rebalance_evens_the_load_out_with_no_more_moves_than_it_was_given() {
 }
 
 #[test]
-fn a_rebalance_moves_exclusive_agents_only_if_they_ask_for_it() {
+fn a_requested_rebalance_moves_every_service_whose_spec_does_not_forbid_it() {
     for (fields, moves) in [
-        (json!({}), 0),
+        (json!({}), 1),
+        (json!({"rebalance": false}), 0),
         (json!({"rebalance": true}), 1),
         (json!({"on_disconnect": "at_least_once", "rebalance": false}), 0),
     ] {
@@ -254,7 +255,7 @@ fn a_rebalance_moves_exclusive_agents_only_if_they_ask_for_it() {
 fn a_replica_that_has_moved_stays_for_ten_minutes() {
     let mut bench = StateFixture::with_room(2);
     bench.running_in(&[2], 1, 100, json!({"rebalance": true}));
-    bench.running_in(&[1], 2, 100, json!({}));
+    bench.running_in(&[1], 2, 100, json!({"rebalance": false}));
     bench.apply(bench.moving(replica(1), 1)).unwrap();
     (0..3).for_each(|_| bench.runners_report());
     for (seconds, moves) in [(599, 0), (1, 1)] {
@@ -268,7 +269,7 @@ fn a_rebalance_does_not_undo_a_spread() {
     for (spread, moves) in [(None, 1), (Some("zone"), 0)] {
         let mut bench = zone_and_refuge();
         bench.running_in(&[1, 4], 1, 100, json!({"rebalance": true, "spread": spread}));
-        bench.running_in(&[4], 2, 3_000, json!({}));
+        bench.running_in(&[4], 2, 3_000, json!({"rebalance": false}));
         assert_eq!(rebalance(&bench.state, 100).moves.len(), moves);
     }
 }

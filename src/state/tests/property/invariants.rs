@@ -168,7 +168,7 @@ fn nobody_is_lost_by_silence_while_the_breaker_is_open(before: &State, after: &S
     }
 }
 
-/// Whoever is placed anew is so in a container that takes agents. Only a migration that is undone puts its replica back where
+/// Whoever is placed anew is so in a container that takes agents. Only an undo or a rollback puts its replica back where
 /// it was in spite of a cordon or a drain.
 fn no_agent_is_placed_where_none_is_taken(before: &State, after: &State) {
     for placement in after.placements.values() {
@@ -180,9 +180,10 @@ fn no_agent_is_placed_where_none_is_taken(before: &State, after: &State) {
             continue;
         }
         let put_back = after.last_migration(placement.replica).is_some_and(|last| {
-            (last.step, last.version, last.from)
+            let is_undo = (last.step, last.version, last.from)
                 == (MigrationStep::Undone, after.revision(), placement.container)
-                && placement.role == PlacementRole::Active
+                && placement.role == PlacementRole::Active;
+            is_undo || (last.cause, last.target) == (crate::model::MigrationCause::Rollback, placement.id)
         });
         let open = |c: &Container| put_back || c.cordoned.is_none() && c.drain.is_none();
         let into = before.container(placement.container);

@@ -104,7 +104,10 @@ pub(in crate::tests) fn command(
 }
 
 fn one_run(entries: Vec<(u8, u64, u64)>, reached: &mut BTreeSet<MigrationStep>) {
-    let (mut bench, mut log) = (StateFixture::with_room(3), Vec::new());
+    // Failed moves are rolled back from version 5.
+    let version = [2, 5][entries.len() / 2 % 2];
+    let mut bench = StateFixture::with_room(3).at_version(version);
+    let mut log = Vec::new();
     let update = json!({"max_parallel": 2, "min_healthy": 1, "deadline_seconds": 30});
     let handover = ["cold", "standby"][entries.len() % 2];
     bench.running_in(&[1, 2], 1, 300, json!({"update": update, "handover": handover}));
