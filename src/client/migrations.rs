@@ -11,6 +11,7 @@ use super::{
     types::{
         Changed, ContainerSelection, Created, DrainManyRequest, DrainRequest, List, MigrateRequest,
         MigrationView, PoolView, RebalanceRequest, RebalanceView, Selected, StartMigrationResponse,
+        StartRebalanceResponse,
     },
 };
 use crate::model::PoolSpec;
@@ -105,7 +106,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn rebalance(&self, max_moves: u32) -> Result<Changed, ClientError> {
+    pub async fn rebalance(&self, max_moves: u32) -> Result<StartRebalanceResponse, ClientError> {
         self.json(Outgoing::write(Method::POST, REBALANCE).json(&RebalanceRequest { max_moves })?)
             .await
     }

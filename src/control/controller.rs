@@ -10,8 +10,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    EngineTrips, LivenessTable, ReadBundle, Rebalancing, Scanning, StateHandle, Unseal, agent_loops, bundles,
-    containers,
+    EngineTrips, LivenessTable, ReadBundle, Scanning, StateHandle, Unseal, agent_loops, bundles, containers,
     engines::{
         adopt::{self, Adopter},
         adopt_sightings::Sightings,
@@ -20,6 +19,7 @@ use super::{
     migrations, secrets,
 };
 use crate::{
+    config::ManagerConfig,
     consensus::Leadership,
     engine::EngineAccess,
     model::Suspended,
@@ -34,6 +34,9 @@ const WHILE_SUSPENDED: Duration = Duration::from_secs(1);
 
 /// The adopter of the current settings; `None` while adoption is disabled.
 pub type CurrentAdopter = watch::Receiver<Option<Arc<Adopter>>>;
+
+/// This manager's configuration, with the cluster's settings.
+pub type CurrentSettings = watch::Receiver<Arc<ManagerConfig>>;
 
 /// What the loops stand on, beside the replica.
 #[derive(Debug, Clone)]
@@ -50,8 +53,8 @@ pub struct Deps {
     pub scanning: Scanning,
     /// Brings runners into containers that have none, where it is there.
     pub adopter: Option<Arc<Adopter>>,
-    /// Whether the leader rebalances by itself.
-    pub rebalancing: Rebalancing,
+    /// Has the settings of automatic rebalancing.
+    pub settings: CurrentSettings,
     /// Reads the secrets with which pools pull their images.
     pub unseal: Unseal,
     /// Reads the layers of uploaded images.
@@ -151,7 +154,8 @@ async fn follow<R: StateHandle>(replica: R, deps: Deps, adopter: CurrentAdopter)
             loops.spawn_boxed(containers::run(replica.clone(), deps.forget_stopped));
             loops.spawn_boxed(bundles::run(replica.clone()));
             loops.spawn_boxed(secrets::run(replica.clone()));
-            loops.spawn_boxed(migrations::run(replica.clone(), deps.rebalancing));
+            loops.spawn_boxed(migrations::run(replica.clone()));
+            loops.spawn_boxed(migrations::maintain(replica.clone(), deps.settings.clone()));
             loops.spawn_boxed(images::run(replica.clone(), deps.engines.clone()));
             let sightings = Arc::<Sightings>::default();
             loops.spawn_boxed(discover::run(

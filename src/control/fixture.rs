@@ -10,18 +10,25 @@ use tokio::sync::watch;
 use super::{Deps, LivenessTable, Scanning, StateHandle};
 use crate::{
     command::{Command, ControllerKind, Reply},
+    config::ManagerConfig,
     consensus::{Leadership, ProposeError, TableWatches},
     engine::EngineAccess,
-    model::{ContainerId, ObservedState, Revision, Tables},
+    model::{ContainerId, ObservedState, Revision, ScanPlan, Tables},
     probe::Prober,
     state::{State, fixture::StateFixture},
 };
 
 pub(super) use crate::state::fixture::TERM;
 
-/// No scans but those that are asked for.
-pub(super) fn scanning() -> Scanning {
-    Scanning::new(Prober::anywhere().unwrap(), None, Duration::from_secs(300), 1_000)
+/// Scans `plan` every five minutes, and whatever is asked for, with `rate` probes a second.
+pub(super) fn scanning(plan: Option<ScanPlan>, rate: u32) -> Scanning {
+    let mut config = ManagerConfig::default();
+    config.discovery.rate = rate;
+    if let Some(plan) = plan {
+        config.discovery.cidrs = plan.cidrs().to_vec();
+        config.discovery.ports = plan.ports().to_vec();
+    }
+    Scanning::new(Prober::anywhere().unwrap(), watch::channel(Arc::new(config)).1)
 }
 
 /// A [`StateHandle`] that applies each proposal immediately, without Raft.
@@ -163,9 +170,9 @@ pub(super) fn deps(table: Arc<LivenessTable>) -> Deps {
         forget_stopped: Duration::MAX,
         engines: EngineAccess::anywhere(),
         trips: Arc::default(),
-        scanning: scanning(),
+        scanning: scanning(None, 1_000),
         adopter: None,
-        rebalancing: Default::default(),
+        settings: watch::channel(Arc::default()).1,
         unseal: super::Unseal(Arc::new(|_| None)),
         read_bundle: super::ReadBundle(Arc::new(|_| Box::pin(futures::stream::empty()))),
     }

@@ -28,7 +28,7 @@ mod timers;
 use quorate_consensus::{self as consensus, peers};
 use quorate_engine as engine;
 use quorate_model::{self as model, command};
-use quorate_runtime::{backoff, rate_limit, task, telemetry};
+use quorate_runtime::{backoff, config, rate_limit, task, telemetry};
 use quorate_security::probe;
 use quorate_state::{self as state, plan};
 
@@ -46,13 +46,12 @@ use futures::{
 };
 use tokio::time::Instant;
 
-pub use self::controller::CurrentAdopter;
+pub use self::controller::{CurrentAdopter, CurrentSettings};
 pub use self::engines::adopt;
 pub use self::engines::images::ReadBundle;
 pub use self::{
     controller::{Controller, Deps},
     engines::{pool_work::Unseal, round_trips::EngineTrips, scan::Scanning},
-    migrations::Rebalancing,
 };
 pub use self::{liveness::LivenessTable, state_handle::StateHandle};
 

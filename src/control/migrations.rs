@@ -1,11 +1,11 @@
-//! The control loop that starts automatic migrations, and advances log time when a deadline is due. Apply performs every step.
+//! The control loops that start migrations, and advance log time when a deadline is due. Apply performs every step.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
-use super::{StateHandle, log_clock::LogClock};
+use super::{CurrentSettings, StateHandle, log_clock::LogClock};
 use crate::{
     command::{AgentCommand, Command, ControllerKind, MigrationCommand},
     model::{MigrationCause, ObjectKind, Rebalance, Tables},
@@ -17,86 +17,111 @@ use crate::{
 /// Between two looks, at least.
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// Between two scans for replicas outside their namespace's selector. No index has them, and no watched table changes with a selector.
+/// Between two scans of all agents for misplaced replicas, at least. No index has them.
 const SCAN: Duration = Duration::from_secs(2);
+
+/// While nothing has changed for this long, there is only one scan in this time. It finds the moves whose waiting time has ended.
+const IDLE: Duration = Duration::from_secs(20);
 
 /// A rebalance ends when budgets have let it begin nothing for so long.
 const STUCK: Duration = Duration::from_secs(600);
 
-/// Whether the leader rebalances by itself.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Rebalancing {
-    /// How often it looks; zero for never.
-    pub every: Duration,
-    /// How many replicas it moves each time, at most.
-    pub max_moves: u32,
-}
-
-pub(super) async fn run<R: StateHandle>(replica: R, rebalancing: Rebalancing) {
+/// Carries out drains, handovers and requested rebalances.
+pub(super) async fn run<R: StateHandle>(replica: R) {
     let mut applied = replica.watch(Tables::of(&[
         ObjectKind::Container,
         ObjectKind::Migration,
         ObjectKind::Agent,
     ]));
-    let (mut clock, mut weighed, mut rest) = (LogClock::new(), Instant::now(), PERIOD);
-    let by_itself = !rebalancing.every.is_zero();
-    let mut scanned = Instant::now();
+    let mut clock = LogClock::new();
+    let mut rest = PERIOD;
     loop {
         sleep(rest).await;
         applied.mark_unchanged();
-        let (state, began) = (replica.state(), Instant::now());
-        let weighs = by_itself && weighed.elapsed() >= rebalancing.every;
+        let state = replica.state();
+        let began = Instant::now();
         let is_calm = state.moving().next().is_none() && state.rebalance().is_none();
-        let is_scan_due = scanned.elapsed() >= SCAN;
-        scanned = if is_scan_due { began } else { scanned };
-        let scans = is_scan_due && state.has_namespace_selectors();
-        if is_calm && !weighs && !scans && state.draining().next().is_none() && !state.awaits_handovers() {
+        if is_calm && state.draining().next().is_none() && !state.awaits_handovers() {
             drop(state);
-            tokio::select! {
-                _ = applied.changed() => {}
-                () = sleep_until(weighed + rebalancing.every), if by_itself => {}
-                () = sleep_until(scanned + SCAN) => {}
-            }
+            let _ = applied.changed().await;
             continue;
         }
-        weighed = if weighs { began } else { weighed };
-        let wanted = (weighs && is_calm).then_some(rebalancing.max_moves);
         let state = state.at(clock.now(&state, replica.wall()));
-        let Ok(commands) = run_blocking(move || look(&state, wanted, scans)).await else {
+        let Ok(commands) = run_blocking(move || look(&state)).await else {
             return;
         };
         // Plans take a tenth of a processor at most, however long something stays in the way.
         rest = PERIOD.max(began.elapsed() * 9);
-        let proposed = commands
-            .into_iter()
-            .map(|command| replica.propose(ControllerKind::Migrate, command));
-        if let Some(error) = join_all(proposed).await.into_iter().find_map(Result::err) {
-            tracing::warn!(%error, "a migration step was not confirmed");
-        }
+        propose(&replica, commands).await;
     }
 }
 
-/// What is to be proposed now. With `wanted` a rebalance of so many moves is begun, if it would move anything.
-/// With `scans`, it also moves the replicas that their namespace's selector excludes.
-fn look(state: &State, wanted: Option<u32>, scans: bool) -> Vec<Command> {
+/// Repairs broken placement rules, and evens out the load. It is a loop of its own, because its scans must not delay a drain.
+pub(super) async fn maintain<R: StateHandle>(replica: R, settings: CurrentSettings) {
+    let mut applied = replica.watch(Tables::of(&[
+        ObjectKind::Container,
+        ObjectKind::Agent,
+        ObjectKind::Cluster,
+    ]));
+    let mut clock = LogClock::new();
+    let mut rest = SCAN;
+    let [mut changed, mut scanned, mut weighed] = [Instant::now(); 3];
+    loop {
+        sleep(rest).await;
+        let began = Instant::now();
+        if applied.borrow_and_update().has_changed() {
+            changed = began;
+        }
+        if changed.elapsed() >= IDLE && scanned.elapsed() < IDLE {
+            continue;
+        }
+        scanned = began;
+        let config = settings.borrow().rebalance.clone();
+        let weighs = !config.every.is_zero() && weighed.elapsed() >= config.every;
+        if weighs {
+            weighed = began;
+        }
+        let state = replica.state();
+        let state = state.at(clock.now(&state, replica.wall()));
+        let planned = run_blocking(move || {
+            let mut moves = plan::repairs(&state);
+            // The loads are not final while repairs are yet to begin.
+            if weighs && moves.is_empty() {
+                moves = plan::automatic_moves(&state, config.max_moves as usize);
+            }
+            Vec::from_iter(moves.into_iter().map(Command::Migration))
+        });
+        let Ok(commands) = planned.await else {
+            return;
+        };
+        // Scans take a twentieth of a processor at most.
+        rest = SCAN.max(began.elapsed() * 19);
+        propose(&replica, commands).await;
+    }
+}
+
+async fn propose<R: StateHandle>(replica: &R, commands: Vec<Command>) {
+    let proposed = commands
+        .into_iter()
+        .map(|command| replica.propose(ControllerKind::Migrate, command));
+    if let Some(error) = join_all(proposed).await.into_iter().find_map(Result::err) {
+        tracing::warn!(%error, "a migration step was not confirmed");
+    }
+}
+
+/// What is to be proposed now.
+fn look(state: &State) -> Vec<Command> {
     let mut commands = plan::handovers(state);
     commands.extend(plan::drains(state));
-    if scans {
-        commands.extend(plan::selector_moves(state));
-    }
-    match (state.rebalance(), wanted) {
-        (Some(rebalance), _) => commands.extend(go_on(state, rebalance)),
-        (None, Some(max_moves)) if !plan::rebalance(state, 1).moves.is_empty() => {
-            commands.push(MigrationCommand::Rebalance { max_moves });
-        }
-        (None, _) => {}
+    if let Some(rebalance) = state.rebalance() {
+        commands.extend(go_on(state, rebalance));
     }
     let tick = state.moves_are_due(state.now());
     let tick = tick.then(|| Command::Agent(AgentCommand::Advance(Vec::new())));
     commands.into_iter().map(Command::Migration).chain(tick).collect()
 }
 
-/// The next wave of a rebalance. A replica that is being moved counts in two containers, so a wave is planned after the last.
+/// The next wave of a rebalance. It is planned after the last one, whose moves may have failed.
 fn go_on(state: &State, rebalance: Rebalance) -> Vec<MigrationCommand> {
     if state.moving().any(|one| one.cause == MigrationCause::Rebalance) {
         return Vec::new();

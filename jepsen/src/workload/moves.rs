@@ -171,7 +171,8 @@ async fn migrations(api: &Client) -> Result<Outcome, ClientError> {
     let (mut all, mut page) = (Vec::new(), Page::default());
     loop {
         let list = api.migrations(&page).await?;
-        for one in list.items {
+        // A failover is listed as done, but shows nothing about planned moves.
+        for one in list.items.iter().filter(|one| json!(one.cause) != "failover") {
             if !one.step.is_terminal() {
                 return Ok(Outcome::not_yet(format!("{} waits: {}", one.id, one.reason)));
             }

@@ -19,7 +19,9 @@ use crate::{
     api_types::{Changed, Check, SettingsRequest, SettingsView},
     backup_store::{Bucket, S3Access},
     command::{ClusterCommand, Command},
-    config::{S3Config, SecretString, is_known_setting, is_secret_setting, validate_settings},
+    config::{
+        S3Config, SecretString, is_known_setting, is_secret_setting, scanned_networks, validate_settings,
+    },
     http::{Code, Problem, precondition},
     model::{BackupKind, ManagerId, Name, SettingChange, SettingsReport, error_chain},
     openapi::parameters::{Expecting, Fresh, Keyed, UnlessKnown},
@@ -88,6 +90,7 @@ async fn change(State(app): State<App>, request: Request) -> Result<Response, Pr
     let replacement = {
         let state = app.consensus().read().await?;
         let result = validate(&state, &app, &asked)?;
+        check_networks(&app, &asked)?;
         s3_access(&result).filter(|_| replaces_bucket(&state, &app, &asked, &result))
     };
     if let Some(access) = replacement {
@@ -107,6 +110,19 @@ fn invalid(detail: String) -> Problem {
 
 fn internal(error: impl std::error::Error) -> Problem {
     Problem::new(Code::Internal, error_chain(&error))
+}
+
+/// Rejects networks that this manager would refuse to scan.
+fn check_networks(app: &App, asked: &SettingsRequest) -> Result<(), Problem> {
+    let networks = asked
+        .set
+        .get("discovery.cidrs")
+        .map(|text| scanned_networks(text));
+    for network in networks.unwrap_or_default() {
+        let allowed = app.prober().check(network);
+        allowed.map_err(|why| invalid(format!("`discovery.cidrs` contains {network}: {why}")))?;
+    }
+    Ok(())
 }
 
 /// Whether a request replaces a bucket that has a backup. The repeat of a request that was applied changes nothing, so it does not.

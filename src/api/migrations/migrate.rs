@@ -179,7 +179,7 @@ fn way(
 
 /// List migrations
 ///
-/// Newest first. The last 10,000 are retained.
+/// Includes failovers and rollbacks. Newest first. The last 10,000 are retained.
 #[utoipa::path(get, path = "/api/v1/migrations", tag = "migrations",
     operation_id = "migrations.list",
     params(InNamespace, Fresh, Paged),

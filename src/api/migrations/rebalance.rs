@@ -10,7 +10,7 @@ use axum::{
 
 use crate::{
     App, Routes,
-    api_types::{Changed, PlannedMove, RebalanceRequest, RebalanceView},
+    api_types::{LeftReplica, PlannedMove, RebalanceRequest, RebalanceView, StartRebalanceResponse},
     command::{Command, MigrationCommand},
     http::{Code, Problem, params::refused, precondition},
     model::{MAX_REBALANCE_MOVES, MigrationCause},
@@ -22,13 +22,17 @@ use crate::{
     task::run_blocking,
 };
 
+/// The most replicas in the `left` of a plan.
+const MAX_LEFT: usize = 100;
+
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes!(routes: weigh, begin)
 }
 
 /// Preview a rebalance
 ///
-/// Reports how evenly the load is spread and which moves a rebalance would make now. Changes nothing.
+/// Reports how evenly the load is spread, which moves a rebalance would make now, and which replicas it would leave, and why.
+/// Changes nothing.
 #[utoipa::path(get, path = "/api/v1/cluster/rebalance", tag = "cluster",
     operation_id = "cluster.weigh",
     params(MaxMoves),
@@ -48,9 +52,28 @@ pub(super) async fn weigh(State(app): State<App>, request: Request) -> Result<Re
         let _place = place;
         view.json(&weighed(&view.state.at(SystemTime::now().into()), max_moves))
     });
-    planned
-        .await
-        .map_err(|_| Problem::new(Code::Internal, "planning the rebalance failed"))
+    planned.await.map_err(|_| planning_failed())
+}
+
+fn planning_failed() -> Problem {
+    Problem::new(
+        Code::Internal,
+        "planning the rebalance failed; nothing was changed",
+    )
+}
+
+fn summary(plan: &plan::RebalancePlan) -> String {
+    let moves = match plan.moves.len() {
+        0 => "no replica moves".to_owned(),
+        1 => "1 replica moves".to_owned(),
+        count => format!("{count} replicas move"),
+    };
+    match plan.left.len() {
+        0 if plan.moves.is_empty() => format!("{moves}, because the load is even"),
+        0 => moves,
+        1 => format!("{moves}; 1 stays in a fuller container"),
+        count => format!("{moves}; {count} stay in fuller containers"),
+    }
 }
 
 fn weighed(state: &state::State, max_moves: u32) -> RebalanceView {
@@ -63,11 +86,21 @@ fn weighed(state: &state::State, max_moves: u32) -> RebalanceView {
             to: state.container_name(one.to),
         })
     });
+    let left = plan.left.iter().take(MAX_LEFT).filter_map(|one| {
+        Some(LeftReplica {
+            agent: state.agent(one.replica.agent)?.spec.name.clone(),
+            replica: one.replica.ordinal,
+            container: state.container_name(one.container),
+            reason: one.reason.into(),
+        })
+    });
     let percent = |millionths: u64| millionths as f64 / 10_000.0;
     RebalanceView {
         score: percent(plan.before),
         score_after: percent(plan.after),
         moves: moves.collect(),
+        summary: summary(&plan),
+        left: left.collect(),
         under_way: state.rebalance().is_some()
             || state.moving().any(|one| one.cause == MigrationCause::Rebalance),
     }
@@ -76,15 +109,16 @@ fn weighed(state: &state::State, max_moves: u32) -> RebalanceView {
 /// Start a rebalance
 ///
 /// The leader moves replicas from heavily loaded containers to lightly loaded ones, within their disruption budgets, until
-/// further moves would not improve the balance.
+/// further moves would not improve the balance. That includes exclusive replicas, unless their spec has `rebalance = false`.
+/// The response has the planned moves, and says which replicas stay, and why.
 #[utoipa::path(post, path = "/api/v1/cluster/rebalance", tag = "cluster",
     operation_id = "cluster.rebalance",
     params(Keyed),
     request_body = Option<RebalanceRequest>,
-    responses((status = 202, body = Changed)))]
+    responses((status = 202, body = StartRebalanceResponse)))]
 pub(super) async fn begin(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let mut call = app.admit(request, Action::Write).await?;
-    call.params(&[])?;
+    let params = call.params(&[])?;
     precondition::none(call.headers())?;
     let (RebalanceRequest { max_moves }, body) = call.json_or_default().await?;
     if max_moves > MAX_REBALANCE_MOVES {
@@ -93,8 +127,21 @@ pub(super) async fn begin(State(app): State<App>, request: Request) -> Result<Re
             format!("`max_moves` must be at most {MAX_REBALANCE_MOVES}"),
         ));
     }
+    let origin = call.origin(&body)?;
+    let mut plan = None;
+    if max_moves > 0 {
+        let place = quotas::share(&app.quotas().dry_runs, &call.caller, 1, "concurrent dry runs")?;
+        let view = app.view(&params).await?;
+        let planned = run_blocking(move || {
+            let _place = place;
+            weighed(&view.state.at(SystemTime::now().into()), max_moves)
+        });
+        let mut planned = planned.await.map_err(|_| planning_failed())?;
+        planned.under_way = !planned.moves.is_empty();
+        plan = Some(planned);
+    }
     let rebalance = Command::Migration(MigrationCommand::Rebalance { max_moves });
-    let accepted = app.write(call.origin(&body)?, rebalance, |_| None).await?;
+    let accepted = app.write(origin, rebalance, |_| None).await?;
     let revision = accepted.revision;
-    Ok(accepted.json(StatusCode::ACCEPTED, &Changed { revision }))
+    Ok(accepted.json(StatusCode::ACCEPTED, &StartRebalanceResponse { revision, plan }))
 }

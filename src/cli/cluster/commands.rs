@@ -101,7 +101,7 @@ pub enum ClusterCommand {
     JoinToken(join_token::JoinTokenCommand),
     /// Convert the data directories of stopped managers from release 0d13ebb; the originals are not changed
     UpgradeData(UpgradeData),
-    /// Show or change the configuration that all managers share: the gateway, certificates, adoption, backups and telemetry
+    /// Show or change the configuration that all managers share: the gateway, certificates, discovery, adoption, rebalancing, backups and telemetry
     Settings(settings::SettingsArgs),
 }
 

@@ -12,7 +12,10 @@ use crate::{
     args::names::{NamedKind, PrefixPolicy},
     client::{
         Client, Page,
-        types::{ContainerSelection, DrainManyRequest, DrainRequest, MigrationView, PlannedMove, Selected},
+        types::{
+            ContainerSelection, DrainManyRequest, DrainRequest, LeftReplica, MigrationView, PlannedMove,
+            Selected,
+        },
     },
     connection::timeouts::patiently,
     model::{Constraints, DrainState, MigrationCause, MigrationStep, Name, OnDeadline, Revision},
@@ -181,6 +184,8 @@ async fn until_drained(client: &Client, containers: &[String], began: Revision) 
     for container in busy {
         while !is_drained(client, container, &mut lines, &mut names).await? {
             show_migrations(client, (MigrationCause::Drain, began), &mut lines).await?;
+            // After a rollback the drain may wait for another container for a long time.
+            check_drain_moves(client, &names, began).await?;
             sleep(LOOK).await;
         }
     }
@@ -194,16 +199,25 @@ async fn until_arrived(
     began: Revision,
     lines: &mut Lines,
 ) -> Result<(), CliError> {
-    loop {
-        let mut moves = migrations_since(client, MigrationCause::Drain, began).await?;
-        moves.retain(|one| from.contains(&one.from));
-        if moves.iter().all(|one| one.step.is_terminal()) {
-            // One that was undone has been tried again.
-            let failed = moves.iter().find(|one| one.step == MigrationStep::Failed);
-            return failed.map_or(Ok(()), |one| Err(failed_move("the drain finished", one)));
-        }
+    while !check_drain_moves(client, from, began).await? {
         show_migrations(client, (MigrationCause::Drain, began), lines).await?;
         sleep(LOOK).await;
+    }
+    Ok(())
+}
+
+/// Fails if a replica has failed after it left one of these containers. Otherwise returns whether all their moves have ended.
+async fn check_drain_moves(
+    client: &Client,
+    from: &BTreeSet<String>,
+    began: Revision,
+) -> Result<bool, CliError> {
+    let mut moves = migrations_since(client, MigrationCause::Drain, began).await?;
+    moves.retain(|one| from.contains(&one.from));
+    // One that was undone is tried again.
+    match moves.iter().find(|one| one.step == MigrationStep::Failed) {
+        Some(failed) => Err(failed_move("the drain stays in effect", failed)),
+        None => Ok(moves.iter().all(|one| one.step.is_terminal())),
     }
 }
 
@@ -320,7 +334,7 @@ pub(crate) async fn undrain(
 /// `quorate cluster rebalance`.
 #[derive(Debug, Args)]
 pub struct Rebalance {
-    /// Show the planned moves and the resulting load imbalance score without changing anything
+    /// Show the planned moves, the replicas that stay and the resulting imbalance score without changing anything
     #[arg(long)]
     dry_run: bool,
     /// Maximum number of replicas to move
@@ -348,6 +362,20 @@ impl Row for PlannedMove {
     }
 }
 
+impl Row for LeftReplica {
+    fn head(_: bool) -> Vec<&'static str> {
+        vec!["STAYS", "IN", "REASON"]
+    }
+
+    fn cells(&self, _: bool) -> Vec<String> {
+        vec![
+            format!("{}/{}", self.agent, self.replica),
+            self.container.clone(),
+            self.reason.clone(),
+        ]
+    }
+}
+
 pub(crate) async fn rebalance(
     Context { client, output }: &Context,
     asked: Rebalance,
@@ -359,19 +387,15 @@ pub(crate) async fn rebalance(
         );
     }
     let mut plan = client.weigh(asked.max_moves).await?;
-    if plan.moves.is_empty() {
-        let why =
-            "exclusive agents move only with `rebalance = true`, and no replica moves twice in 10 minutes";
-        return output.print_result(
-            &format!(
-                "the imbalance score is {:.2}, and no move would lower it; {why}",
-                plan.score
-            ),
-            &plan,
-        );
-    }
-    if output.is_table() {
+    if output.is_table() && !plan.moves.is_empty() {
         output.rows(&plan.moves, &plan)?;
+    }
+    if output.is_table() && !plan.left.is_empty() {
+        output.rows(&plan.left, &plan)?;
+    }
+    if plan.moves.is_empty() {
+        let result = format!("{}; the imbalance score is {:.2}", plan.summary, plan.score);
+        return output.print_result(&result, &plan);
     }
     let mut goes = "would go";
     if !asked.dry_run {

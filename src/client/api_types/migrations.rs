@@ -206,6 +206,37 @@ pub struct RebalanceView {
     pub moves: Vec<PlannedMove>,
     /// Whether a rebalance, or one of its migrations, is in progress.
     pub under_way: bool,
+    /// What the plan does, or why it moves nothing, in one sentence.
+    #[serde(default)]
+    pub summary: String,
+    /// The replicas that stay in containers that are fuller than others, beginning with the fullest. At most 100 are listed.
+    #[serde(default)]
+    pub left: Vec<LeftReplica>,
+}
+
+/// A replica that a rebalance does not move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LeftReplica {
+    /// The name of the agent.
+    pub agent: Name,
+    /// The replica's ordinal.
+    pub replica: u32,
+    /// The name of its container.
+    pub container: String,
+    /// Why it stays.
+    pub reason: String,
+}
+
+/// The response to starting or stopping a rebalance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct StartRebalanceResponse {
+    /// The revision of the change.
+    #[schema(value_type = u64)]
+    pub revision: Revision,
+    /// The plan at the time of this request, also if it repeats an earlier one. The leader plans again after each wave of moves.
+    /// Absent if the request stops a rebalance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<RebalanceView>,
 }
 
 /// A move that a rebalance would make.

@@ -18,11 +18,11 @@ use tokio::{
 
 use super::scan_pace::ScanLimiter;
 use crate::{
-    StateHandle,
+    CurrentSettings, StateHandle,
     command::{Command, ControllerKind, DiscoveryCommand},
     model::{
         ContainerId, DiscoveredRunner, Finding, FindingKind, JoinRole, JoinTokenId, ObjectKind, Scan,
-        ScanCount, ScanId, ScanPlan, ScanState, SecretHash, Tables,
+        ScanCount, ScanId, ScanState, SecretHash, Tables,
     },
     probe::{ProbeError, ProbeResult, Prober},
     state::{MAX_CANDIDATES, MAX_FINDINGS, State},
@@ -53,30 +53,30 @@ const REPORTED: usize = 64;
 /// How networks are looked at.
 #[derive(Debug, Clone)]
 pub struct Scanning {
-    /// What to look at again and again.
-    plan: Option<ScanPlan>,
-    interval: Duration,
-    rate: u32,
+    /// Has the networks of the periodic scan, its interval, and the rate of all scans.
+    settings: CurrentSettings,
     prober: Prober,
 }
 
 impl Scanning {
-    /// Looks at `plan` each `interval`, and at whatever is asked for, at `rate` places a second.
-    pub fn new(prober: Prober, plan: Option<ScanPlan>, interval: Duration, rate: u32) -> Self {
-        Self {
-            plan,
-            interval,
-            rate,
-            prober,
-        }
+    pub fn new(prober: Prober, settings: CurrentSettings) -> Self {
+        Self { settings, prober }
     }
 }
 
 pub(crate) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u64) {
     let mut applied = replica.watch(SCANS);
     let mut due = Instant::now();
+    let mut config = scanning.settings.borrow().discovery.clone();
     loop {
         applied.mark_unchanged();
+        let latest = scanning.settings.borrow().discovery.clone();
+        if latest != config {
+            config = latest;
+            due = Instant::now();
+        }
+        // The settings were checked when they were read.
+        let periodic = config.plan().unwrap_or_default();
         let state = replica.state();
         interrupt_left(&replica, &state, term).await;
         let waiting = state.scans().filter(|scan| scan.state == ScanState::Waiting);
@@ -85,14 +85,14 @@ pub(crate) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u6
         if let Some(scan) = next {
             Run::new(&replica, &scanning, &scan, term).run_whole().await;
             if scan.scheduled {
-                due = Instant::now() + scanning.interval;
+                due = Instant::now() + config.interval;
             }
             continue;
         }
-        if let Some(plan) = &scanning.plan
+        if let Some(plan) = &periodic
             && due <= Instant::now()
         {
-            due = Instant::now() + scanning.interval;
+            due = Instant::now() + config.interval;
             let command = DiscoveryCommand::Scan {
                 id: ScanId(rand::random()),
                 plan: plan.clone(),
@@ -103,7 +103,7 @@ pub(crate) async fn run<R: StateHandle>(replica: R, scanning: Scanning, term: u6
         }
         // Many changes are looked at together, and a refusal that stays is not asked for in a circle.
         sleep(BREATH).await;
-        let pause = match &scanning.plan {
+        let pause = match &periodic {
             Some(_) => LOOK.min(due.saturating_duration_since(Instant::now())),
             None => LOOK,
         };
@@ -279,7 +279,8 @@ impl<'a, R: StateHandle> Run<'a, R> {
         // At once, so that it is seen to run.
         self.tell().await;
         let prober = self.scanning.prober.clone();
-        let mut pace = ScanLimiter::new(self.scanning.rate, Instant::now());
+        let rate = self.scanning.settings.borrow().discovery.rate;
+        let mut pace = ScanLimiter::new(rate, Instant::now());
         let mut places = self.scan.plan.places().peekable();
         let mut next_report = Instant::now() + REPORT;
         loop {

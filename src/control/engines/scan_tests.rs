@@ -11,8 +11,8 @@ use super::*;
 use crate::{
     command::{ControllerKind, Outcome, Reply},
     consensus::{Leadership, ProposeError},
-    fixture::{SingleNode, TERM},
-    model::{Revision, Tables},
+    fixture::{SingleNode, TERM, scanning},
+    model::{Revision, ScanPlan, Tables},
 };
 
 fn plan(cidr: &str, port: u16) -> ScanPlan {
@@ -34,7 +34,7 @@ fn state_of(state: &State, id: u64) -> Option<ScanState> {
 }
 
 fn start(alone: &SingleNode, plan: Option<ScanPlan>, rate: u32, term: u64) -> JoinSet<()> {
-    let scanning = Scanning::new(Prober::anywhere().unwrap(), plan, Duration::from_secs(300), rate);
+    let scanning = scanning(plan, rate);
     let mut task = JoinSet::new();
     task.spawn(run(alone.clone(), scanning, term));
     task
@@ -201,7 +201,7 @@ async fn a_scan_that_drops_what_it_met_is_not_complete() {
     let alone = SingleNode::new();
     asked(&alone, 1, &plan("127.77.6.0/30", 1));
     let state = alone.state();
-    let scanning = Scanning::new(Prober::anywhere().unwrap(), None, Duration::from_secs(300), 1);
+    let scanning = scanning(None, 1);
     let place = "127.77.6.1:1".parse().unwrap();
     let candidate = |n: usize| ProbeResult::Candidate {
         name: format!("box-{n}").parse().unwrap(),
@@ -294,7 +294,7 @@ async fn a_visit_that_panics_is_one_odd_place() {
         stumbled: Arc::default(),
     };
     asked(&alone, 1, &plan("127.77.7.0/30", 1));
-    let scanning = Scanning::new(Prober::anywhere().unwrap(), None, Duration::from_secs(300), 1_000);
+    let scanning = scanning(None, 1_000);
     let mut task = JoinSet::new();
     task.spawn(run(stumbling, scanning, TERM));
     let (complete, words) = ended(&alone, 1).await;

@@ -60,25 +60,14 @@ impl Base {
 
     /// The control loops, which run while this manager leads.
     pub fn start_loops(&self) -> Controller {
-        let discovery = &self.config.discovery;
-        // Checked when the configuration was read.
-        let looked_at = discovery.plan().unwrap_or_default();
         let deps = control::Deps {
             table: self.liveness.clone(),
             forget_stopped: self.config.liveness.forget_stopped,
             engines: self.engines.clone(),
             trips: self.local.engines.clone(),
-            scanning: control::Scanning::new(
-                self.prober.clone(),
-                looked_at,
-                discovery.interval,
-                discovery.rate,
-            ),
+            scanning: control::Scanning::new(self.prober.clone(), self.settings.clone()),
             adopter: None,
-            rebalancing: control::Rebalancing {
-                every: self.config.rebalance.every,
-                max_moves: self.config.rebalance.max_moves,
-            },
+            settings: self.settings.clone(),
             unseal: self.unseal(),
             read_bundle: self.read_bundle(),
         };

@@ -8,10 +8,18 @@ use super::{
     ConfigError, ManagerConfig, Origin, Problem,
     layers::{LocalLayers, has_key},
 };
-use crate::model::{READMIT_SETTING, SUSPENDED_SETTING, Suspended};
+use crate::model::{Cidr, READMIT_SETTING, SUSPENDED_SETTING, Suspended};
 
 /// The sections that all managers should agree on.
-const SECTIONS: [&str; 5] = ["acme", "adoption", "backups", "gateway", "telemetry"];
+const SECTIONS: [&str; 7] = [
+    "acme",
+    "adoption",
+    "backups",
+    "discovery",
+    "gateway",
+    "rebalance",
+    "telemetry",
+];
 
 /// Keys whose values are stored sealed, and never returned.
 const SECRET_KEYS: &[&str] = &["backups.s3.secret_key", "telemetry.headers"];
@@ -89,7 +97,7 @@ pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), Conf
         return Err(ConfigError::Problems(problems));
     }
     // These are not the file of any manager, so its host name must not make them invalid.
-    match LocalLayers::default().over::<ManagerConfig>(&layer_of(settings), &origin()) {
+    match over_defaults(layer_of(settings)) {
         Err(ConfigError::Problems(mut problems)) => {
             problems.retain(|problem| SECTIONS.contains(&section(&problem.key)) || problem.origin.is_some());
             problems.iter_mut().for_each(|problem| problem.origin = None);
@@ -100,6 +108,18 @@ pub fn validate_settings(settings: &BTreeMap<String, String>) -> Result<(), Conf
         }
         other => other.map(drop),
     }
+}
+
+/// The networks in a valid value of `discovery.cidrs`.
+pub fn scanned_networks(text: &str) -> Vec<Cidr> {
+    let config = over_defaults([("discovery.cidrs".into(), text.into())].into());
+    config.map(|config| config.discovery.cidrs).unwrap_or_default()
+}
+
+fn over_defaults(mut layer: BTreeMap<String, String>) -> Result<ManagerConfig, ConfigError> {
+    // Each manager's own configuration decides whether it may scan loopback.
+    layer.insert("destinations.loopback".into(), "true".into());
+    LocalLayers::default().over(&layer, &origin())
 }
 
 fn origin() -> Origin {
@@ -216,6 +236,8 @@ mod tests {
             ("adoption.binary", "/bin/sh", "own configuration"),
             ("runners.readmit", "yes", "`auto` or `manual`"),
             ("restore.suspended", "backup", "some of `backups,"),
+            ("discovery.cidrs", "0.0.0.0/0", "not a valid scan plan"),
+            ("rebalance.every", "often", "`rebalance.every`"),
             ("data_dir", "/tmp", "not a cluster setting"),
         ] {
             let error = validate_settings(&stored(&[(key, value)])).unwrap_err();

@@ -346,7 +346,7 @@ impl Default for ManagerConfig {
             },
             backups: BackupsConfig::default(),
             rebalance: RebalanceConfig {
-                every: Duration::ZERO,
+                every: Duration::from_secs(5),
                 max_moves: 10,
             },
             hub: HubConfig::default(),

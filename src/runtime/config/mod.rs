@@ -35,7 +35,7 @@ pub use acme::AcmeConfig;
 pub use addresses::{Port, advertised};
 pub use backups::{BackupsConfig, S3Config, S3Url};
 pub use cache::RedisConfig;
-pub use cluster::{is_known_setting, is_secret_setting, validate_settings};
+pub use cluster::{is_known_setting, is_secret_setting, scanned_networks, validate_settings};
 pub use error::{ConfigError, Origin, Problem, Problems};
 pub use gateway::GatewayConfig;
 pub use hub::{HubConfig, TopicBackend, TopicsConfig};

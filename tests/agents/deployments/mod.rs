@@ -103,7 +103,7 @@ async fn a_rebalance_fails_if_a_moved_replica_does_not_start() {
 
 fn fails_where_broken(replicas: u32) -> serde_json::Value {
     json!({
-        "replicas": replicas, "restart": "never", "rebalance": true, "resources": {"cpu_millis": 400},
+        "replicas": replicas, "restart": "never", "resources": {"cpu_millis": 400},
         "health": {"kind": "exec", "command": ["sh", "-c", "! test $BROKEN"], "interval_seconds": 1},
     })
 }

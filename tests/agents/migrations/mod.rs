@@ -1,5 +1,6 @@
 //! Planned and unplanned moves of replicas.
 
+mod automatic;
 mod handover;
 mod losses;
 mod moving;

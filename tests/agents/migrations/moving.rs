@@ -202,7 +202,7 @@ async fn a_runner_that_is_told_to_end_has_its_agents_moved_first() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-system: needs Docker"]
 async fn a_rebalance_fills_a_new_container_within_its_bound_and_does_not_swing() {
-    let mut stage = Stage::of(Cluster::of(3)).await;
+    let mut stage = Stage::of(Cluster::of(3).set("rebalance.every", "0s")).await;
     let size = "-e QUORATE_CAPACITY_CPU_MILLIS=1000 -e QUORATE_CAPACITY_MEMORY=64GiB";
     stage.add("a", size).await;
     let fields = json!({"replicas": 7, "on_disconnect": "at_least_once", "resources": {"cpu_millis": 100}});

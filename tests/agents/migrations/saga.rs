@@ -44,7 +44,7 @@ async fn at_each_step() -> Stage {
     stage.add_sharing("a", "").await;
     for (name, step, _) in STEPS {
         let check = "[ ! -e /shared/hold-$QUORATE_AGENT-check-$HERE ]";
-        let mut fields = json!({"stop_grace_seconds": 300});
+        let mut fields = json!({"stop_grace_seconds": 300, "rebalance": false});
         match step {
             Prepare => fields["handover"] = json!("standby"),
             Verify => {

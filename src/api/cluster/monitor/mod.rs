@@ -4,10 +4,11 @@
 //! each manager measures on its own monotonic clock. Nothing is stored, so this works at every cluster version.
 //!
 //! A refresh visits the agents that have changed, those that have a problem or a schedule, the mailboxes with messages, and the
-//! containers and pools. A healthy service costs no time and no memory.
+//! containers and pools. A healthy service costs time only in the scan for [`placement`] warnings, which has a pace of its own.
 
 mod checks;
 mod gauges;
+mod placement;
 mod schedules;
 mod services;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::checks::describe_full_disk;
 use self::{
+    placement::PlacementWarnings,
     schedules::{ScheduleProblem, Schedules},
     services::{Outage, Services},
 };
@@ -87,6 +89,7 @@ struct Tracker {
     services: Services,
     schedules: Schedules,
     pools: BTreeMap<PoolId, Instant>,
+    placement: PlacementWarnings,
 }
 
 impl Tracker {
@@ -197,8 +200,10 @@ impl Monitor {
         ];
         let [metrics, anonymous_metrics] = [true, false]
             .map(|has_names| gauges::render(&state, &problems, &tracker.schedules, &counts, has_names));
+        let mut checks = checks::all(&state, &problems, tracker.schedules.ids().len());
+        checks.extend_from_slice(tracker.placement.get(&state.at(SystemTime::now().into())));
         let report = Arc::new(Report {
-            checks: checks::all(&state, &problems, tracker.schedules.ids().len()),
+            checks,
             problems,
             metrics,
             anonymous_metrics,
