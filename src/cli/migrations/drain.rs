@@ -13,8 +13,8 @@ use crate::{
     client::{
         Client, Page,
         types::{
-            ContainerSelection, DrainManyRequest, DrainRequest, LeftReplica, MigrationView, PlannedMove,
-            Selected,
+            Changed, ContainerSelection, DrainManyRequest, DrainRequest, LeftReplica, MigrationView,
+            PlannedMove, Selected,
         },
     },
     connection::timeouts::patiently,
@@ -381,9 +381,10 @@ pub(crate) async fn rebalance(
     asked: Rebalance,
 ) -> Result<(), CliError> {
     if asked.stop {
+        let revision = client.rebalance(0).await?.revision;
         return output.changed(
             "the rebalance was stopped; no new moves will start",
-            &client.rebalance(0).await?,
+            &Changed { revision },
         );
     }
     let mut plan = client.weigh(asked.max_moves).await?;
