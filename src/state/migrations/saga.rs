@@ -294,12 +294,15 @@ fn source_is_gone(state: &State, migration: &Migration, _: Timestamp) -> Result<
 }
 
 fn verified(state: &State, migration: &Migration, _: Timestamp) -> Result<bool, String> {
-    let target = live_target(state, migration)?;
-    // The replica ran well where it was, so it does not wait for the runner's further attempts.
-    if migration.rolls_back && target.restarts > 0 {
-        return Err(target.reason.clone());
+    // A replica that ran well where it was does not wait for the runner's further attempts.
+    let target = state
+        .placements
+        .get(&migration.target)
+        .filter(|_| migration.rolls_back);
+    if let Some(crashed) = target.filter(|one| one.restarts > 0 || one.is_terminal()) {
+        return Err(crashed.reason.clone());
     }
-    Ok(target.state == AgentState::Running)
+    Ok(live_target(state, migration)?.state == AgentState::Running)
 }
 
 fn released(state: &State, migration: &Migration, now: Timestamp) -> Result<bool, String> {
