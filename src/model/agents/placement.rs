@@ -8,7 +8,8 @@ use serde::{
 };
 
 use crate::{
-    AgentId, AgentState, ContainerId, Prefetch, ProcessActivity, Revision, StatusDetails, Timestamp,
+    AgentId, AgentState, ContainerId, FailedTarget, Prefetch, ProcessActivity, Revision, StatusDetails,
+    Timestamp,
     encoding::named::{Reader, Whole, Writer, named},
     primitives::id::typed_id,
     sentences,
@@ -92,6 +93,12 @@ pub struct Replica {
     /// Whether the direct connections to its latest process waited for saves, if its runner has reported that.
     #[serde(default)]
     pub is_relayed: Option<bool>,
+    /// The containers in which it failed after a move, oldest first. Empty before cluster version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoids: Vec<FailedTarget>,
+    /// Whether `previous` ended with its container, so that the next placement is a failover. False before cluster version 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_over: bool,
 }
 
 named!(
@@ -111,7 +118,9 @@ named!(
         "restarted_at",
         "attempts",
         "outcome_unknown",
-        "is_relayed"
+        "is_relayed",
+        "avoids",
+        "fails_over"
     ]
 );
 
