@@ -7,6 +7,7 @@ crate::python_modules::modules! {
     test_acme,
     test_assistant,
     test_browser,
+    test_failing,
     test_http,
     test_http2,
     test_jwt_page,

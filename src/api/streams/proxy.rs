@@ -293,9 +293,11 @@ async fn reach(
 
 impl TargetStream {
     async fn send(self, app: App, caller: Caller, outbound: Outbound) -> Result<Response, Problem> {
-        let peer = self.destination.peer.clone();
-        let until = while_welcome(app, caller, self.destination, self.place);
-        outbound.send(self.stream, &peer, until).await
+        let until = while_welcome(app.clone(), caller, self.destination.clone(), self.place);
+        let response = outbound.send(self.stream, &self.destination.peer, until).await;
+        app.streams()
+            .record_response(&self.destination, response.as_ref());
+        response
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::limits::{Tally, lock};
 use crate::{
     model::{Agent, AgentId, AgentState, ContainerState, Placement, PlacementId, PlacementRole, Revision},
+    session::Failures,
     state::State,
 };
 
@@ -97,12 +98,16 @@ pub(super) struct Balancer {
 }
 
 impl Balancer {
-    /// The best eligible placement that `pin` allows: a reachable one with the fewest calls in flight.
+    /// The best eligible placement that `pin` allows: a reachable and working one with the fewest calls in flight.
+    ///
+    /// A replica that fails at once always has the fewest, so `failures` is compared first. It does not override a preference,
+    /// because a few errors must not cost every user of a replica their session.
     pub fn choose(
         &self,
         state: &State,
         agent: &Agent,
         pin: Pin,
+        failures: &Failures,
         is_eligible: impl Fn(&Placement) -> bool,
     ) -> Option<Arc<Placement>> {
         let failed = lock(&self.failed);
@@ -127,6 +132,7 @@ impl Balancer {
                 !is_ready || has_failed,
                 !is_followed(one),
                 !is_preferred,
+                failures.of(one),
                 self.in_flight.get(one.id),
                 rand::random::<u16>(),
             )

@@ -158,14 +158,17 @@ impl Call {
                 }
                 drop(held);
             });
+            let streams = &self.gateway.deps.streams;
             match request.send(upstream, peer, self.expose.timeout(), release).await {
                 Ok(mut response) => {
+                    streams.record_response(&lease.destination, Ok(&response));
                     let (ordinal, epoch) = peer.replica.unwrap_or_default();
                     response.extensions_mut().insert(AnsweredBy(ordinal, epoch));
                     return Ok(response);
                 }
                 Err(failure) => {
                     let Some(retry) = failure.retry.filter(|_| lease.is_reused || may_retry) else {
+                        streams.record_response(&lease.destination, Err(&failure.problem));
                         return Err(failure.problem.into());
                     };
                     tracing::debug!(placement = %lease.key.0, "the connection closed without a response; sending the request again");
@@ -191,7 +194,8 @@ impl Call {
             // During a rollout, a generation that relies on the gateway's tokens takes no anonymous calls.
             let is_public = |spec: &Arc<AgentSpec>| state.is_public(spec) || spec.runs_as(&agent.spec);
             let has_credential = self.caller.has_credential_for(&state, &agent.spec);
-            let chosen = gateway.balancer.choose(&state, agent, pin, |one| {
+            let failures = gateway.deps.streams.failures();
+            let chosen = gateway.balancer.choose(&state, agent, pin, failures, |one| {
                 !tried.contains(&one.id)
                     && (has_credential || agent.spec_of(one.generation).is_some_and(is_public))
             });

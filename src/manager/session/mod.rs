@@ -61,6 +61,7 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::streams::Failures;
 use self::{
     access::limits::RunnerLimitsTable,
     agents::report_window::ReportWindow,

@@ -33,6 +33,9 @@ pub struct StatusDetails {
     /// Whether the process has started, but does not accept connections yet.
     #[serde(default)]
     pub not_listening: bool,
+    /// Whether the running process has failed its latest health check, but not often enough to be restarted.
+    #[serde(default)]
+    pub check_failing: bool,
     /// What the user should know about the kept files, such as those that a deploy has replaced.
     #[serde(default)]
     pub files_notes: Vec<String>,
@@ -51,6 +54,7 @@ named!(
         "last_save_failure",
         "last_exit",
         "not_listening",
+        "check_failing",
         "files_notes",
         "resumed_while_stopping",
         "from_text"
@@ -75,6 +79,7 @@ impl StatusDetails {
             last_save_failure,
             last_exit: self.last_exit,
             not_listening: self.not_listening,
+            check_failing: self.check_failing,
             files_notes: notes.filter(|note| !note.is_empty()).collect(),
             resumed_while_stopping: false,
             from_text: false,

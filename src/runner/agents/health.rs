@@ -56,6 +56,7 @@ impl Lifecycle<'_> {
         &self,
         signs: watch::Receiver<AgentReports>,
         healthy: watch::Sender<bool>,
+        check_failing: watch::Sender<bool>,
         endpoint: &'e Endpoint,
     ) -> impl Future<Output = (u8, String)> + use<'e> {
         let (spec, launch) = (self.order.spec.clone(), self.setup.launch.clone());
@@ -83,7 +84,7 @@ impl Lifecycle<'_> {
                             signs,
                             gateway,
                         }
-                        .failed(&healthy)
+                        .failed(&healthy, &check_failing)
                         .await
                     }
                     None if spec.must_listen() => match gateway.watch(&healthy).await {},
@@ -111,8 +112,9 @@ pub(crate) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Checks until the agent has failed too often, and says how. `healthy` is set when the check first passes.
-    pub(crate) async fn failed(self, healthy: &watch::Sender<bool>) -> String {
+    /// Checks until the agent has failed too often, and says how. `healthy` is set when the check first passes, and
+    /// `failing` from a failed check until the next one that passes.
+    pub(crate) async fn failed(self, healthy: &watch::Sender<bool>, failing: &watch::Sender<bool>) -> String {
         let HealthCheck {
             interval_seconds,
             timeout_seconds,
@@ -142,6 +144,8 @@ impl Checker<'_> {
                 }
                 Err(_) => failed += 1,
             }
+            let is_failing = failed > 0;
+            failing.send_if_modified(|failing| std::mem::replace(failing, is_failing) != is_failing);
         }
     }
 

@@ -195,7 +195,8 @@ impl Lifecycle<'_> {
         endpoint: &Endpoint,
     ) -> ProcessEnd {
         let (healthy, mut passed) = watch::channel(self.setup.record.healthy);
-        let mut unwell = pin!(self.unwell(signs.clone(), healthy, endpoint));
+        let (failing, mut check_failing) = watch::channel(false);
+        let mut unwell = pin!(self.unwell(signs.clone(), healthy, failing, endpoint));
         let mut fenced = pin!(self.fenced());
         let mut provided = pin!(self.actor.checkpoint_provided(self.setup.record.restarts));
         let mut unsaved = self.actor.files.status.unsaved.subscribe();
@@ -214,7 +215,7 @@ impl Lifecycle<'_> {
             self.process.request(Request::Configure(self.stop_policy()));
             self.refresh(&latest).await;
             let (acts, waits) = (self.setup.record.epoch != 0, signs.borrow_and_update().stands_by);
-            self.report_running(acts, waits, endpoint);
+            self.report_running(acts, waits, *check_failing.borrow_and_update(), endpoint);
             let policy = latest.spec.checkpoint.unwrap_or_default();
             tokio::select! {
                 // The lease first: if it ended with something else at once, nothing may be started again.
@@ -224,6 +225,7 @@ impl Lifecycle<'_> {
                 _ = unsaved.changed() => {}
                 _ = link_problems.changed() => {}
                 _ = foreign_listener.changed() => {}
+                Ok(()) = check_failing.changed() => {}
                 status = self.process.wait() => return self.ended(status.ok()).await,
                 (code, words) = &mut unwell, if acts => {
                     endpoint.stopping.cancel();
@@ -359,7 +361,7 @@ impl Lifecycle<'_> {
     }
 
     /// A process that stands by counts as running once it waits for the cutover, and after the cutover once it was told of that.
-    fn report_running(&self, acts: bool, waits: bool, endpoint: &Endpoint) {
+    fn report_running(&self, acts: bool, waits: bool, check_failing: bool, endpoint: &Endpoint) {
         if !acts {
             let (state, words) = match self.order.want {
                 TargetState::StandBy if waits => (AgentState::Running, "on standby"),
@@ -382,6 +384,9 @@ impl Lifecycle<'_> {
                 .iter()
                 .for_each(|why| reason.add(why));
             reason.details.not_listening = self.order.spec.health.is_none();
+        } else if check_failing {
+            reason.add("its latest health check failed");
+            reason.details.check_failing = true;
         }
         if let Some(words) = self.origin.words() {
             reason.add(words);

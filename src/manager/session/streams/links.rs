@@ -26,7 +26,7 @@ use crate::{
 const RETURN: Duration = Duration::from_secs(10);
 
 impl Destination {
-    /// Some running replicas of an agent whose runners can carry raw TCP.
+    /// The running replicas of an agent whose runners can carry raw TCP.
     ///
     /// # Errors
     /// When there is none.

@@ -20,6 +20,7 @@ mod connection;
 mod detached;
 mod directory;
 mod error;
+mod failures;
 mod health;
 mod links;
 mod managers;
@@ -38,6 +39,7 @@ use std::{
 use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub(crate) use self::failures::Failures;
 pub(super) use self::{
     connection::{CONNECTIONS, Claim, serve},
     slot::Slot,
@@ -70,6 +72,7 @@ pub struct Streams {
     managers: Managers,
     tails: Arc<Tails>,
     detached: Detached,
+    failures: Failures,
     /// The calls that this manager makes or relays.
     calls: TaskTracker,
     draining: CancellationToken,
@@ -87,6 +90,7 @@ impl Streams {
             managers,
             tails: Tails::start(&peers),
             detached: Detached::default(),
+            failures: Failures::default(),
             calls: TaskTracker::new(),
             draining: CancellationToken::new(),
             was_cut_off: AtomicBool::new(false),
@@ -98,6 +102,11 @@ impl Streams {
     /// The retained output, which stands in for the log stream of a container that is gone.
     pub fn tails(&self) -> &Arc<Tails> {
         &self.tails
+    }
+
+    /// Which replicas are failing.
+    pub(crate) fn failures(&self) -> &Failures {
+        &self.failures
     }
 
     /// Opens a stream to a container.

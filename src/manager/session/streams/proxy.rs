@@ -1,7 +1,8 @@
 //! The manager's part of the proxy: it finds a replica, opens a stream to it, and passes on the calls that agents make.
 //!
 //! The state of this manager is tried first, and one that a quorum confirms only where that leads nowhere. The runner refuses a
-//! placement that does not act under the epoch that it is told, so an old state leads to no process that has ended. No HTTP is read here.
+//! placement that does not act under the epoch that it is told, so an old state leads to no process that has ended.
+//! Of the HTTP that is relayed, only the status of a response is read.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use rand::seq::IndexedRandom;
+use rand::seq::SliceRandom;
 use smol_str::ToSmolStr;
 use tokio::{
     io::AsyncWriteExt,
@@ -90,7 +91,7 @@ pub struct Destination {
     /// Who is there.
     pub peer: ProxyPeer,
     pub(super) container: ContainerId,
-    placement: Option<Arc<Placement>>,
+    pub(super) placement: Option<Arc<Placement>>,
     /// Whether its process may go on after another placement has taken over.
     may_overlap: bool,
 }
@@ -117,7 +118,7 @@ impl Destination {
         }])
     }
 
-    /// The replica that is chosen, or else some of those that run, by chance.
+    /// The chosen replica, or else all running replicas in a random order.
     ///
     /// # Errors
     /// When there is no such agent, replica or port, or no process.
@@ -231,20 +232,19 @@ fn placements(state: &State, agent: &Agent, ordinal: Option<u32>) -> Result<Vec<
     let runs = |one: &&Arc<Placement>| {
         one.role == PlacementRole::Active && one.state == AgentState::Running && state.shall_run(one)
     };
-    let running: Vec<_> = state.placements_of(agent.id).filter(runs).collect();
+    let mut running: Vec<_> = state.placements_of(agent.id).filter(runs).cloned().collect();
     if running.is_empty() {
         let why =
             format!("no replica of agent `{name}` is running: run `quorate agent get {name}` to see why");
         return Err(ProxyError::NotRunning(why));
     }
-    Ok(running
-        .sample(&mut rand::rng(), TRIED)
-        .map(|one| Arc::clone(one))
-        .collect())
+    running.shuffle(&mut rand::rng());
+    Ok(running)
 }
 
 impl Streams {
-    /// A stream to the first destination of `find` that takes a connection. `service` makes the stream's header.
+    /// A stream to the first destination of `find` that takes a connection. Failing replicas are tried last. `service` makes the
+    /// stream's header.
     ///
     /// # Errors
     /// That of `find`, or why the last destination was not reached.
@@ -256,7 +256,7 @@ impl Streams {
     ) -> Result<(Stream, Destination), ProxyError> {
         let (mut tried, mut failed) = (BTreeSet::new(), None);
         for confirmed in [false, true] {
-            let found = if confirmed {
+            let mut found = if confirmed {
                 match consensus.read().await {
                     Ok(state) => find(&state)?,
                     Err(error) => return Err(failed.unwrap_or_else(|| HubError::from(error).into())),
@@ -264,7 +264,9 @@ impl Streams {
             } else {
                 find(&consensus.objects()).unwrap_or_default()
             };
-            for destination in found {
+            // The keys are cached because other calls change them during the sort.
+            found.sort_by_cached_key(|one| one.placement.as_ref().map(|one| self.failures.of(one)));
+            for destination in found.into_iter().take(TRIED) {
                 if !tried.insert((destination.container, destination.peer.replica)) {
                     continue;
                 }
@@ -364,6 +366,7 @@ pub(in crate::session) async fn serve(core: &Core, author: &RunnerProposer, mut 
             sleep(LOOK).await;
         }
     };
+    let target = core.streams.recording(&destination, target);
     tokio::select! {
         // Either end learns from its stream that it broke.
         _ = splice(stream, target) => {}
