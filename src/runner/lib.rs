@@ -148,7 +148,7 @@ pub async fn run_with_shim(
     }
     runner.facilities.dirs.release();
     if end.is_ok() {
-        connection::last_session::report_results(&mut runner).await;
+        connection::last_session::say_goodbye(&mut runner).await;
     }
     runner.facilities.export.flushed(LAST_EXPORT).await;
     end

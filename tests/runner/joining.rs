@@ -38,7 +38,7 @@ async fn an_enrolment_without_an_answer_is_asked_again_as_it_was() {
     let container = cluster.container;
     peer.send(FromManager::Certificate { container, chain }).await;
     let (mut session, _) = manager.session(Duration::from_secs(8)).await;
-    // It is open on the runner's side as well: one that is told to stop before that says no goodbye.
+    // It is open on the runner's side as well: one that is told to stop before that says goodbye in another session.
     session.desire(1, &[]).await;
     session.applied(1).await;
     runner.stop(session).await;

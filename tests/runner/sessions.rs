@@ -407,7 +407,7 @@ async fn a_runner_that_no_manager_understands_keeps_its_agents_and_tries_again()
     let (mut peer, hello) = manager.session(NEVER).await;
     assert_eq!(hello.placements.len(), 1);
     assert_eq!(hello.placements[0].restarts, 0);
-    // The session has begun: a runner that ends before that says no goodbye.
+    // The session has begun: a runner that ends before that says goodbye in another one.
     peer.read().await;
     assert!(lives(pid), "the agent goes on");
     runner.stop(peer).await;

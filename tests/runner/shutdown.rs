@@ -1,4 +1,4 @@
-//! The results that a runner reports when it shuts down.
+//! The goodbye and the results that a runner reports when it shuts down.
 
 use std::time::{Duration, Instant};
 
@@ -81,6 +81,29 @@ async fn a_runner_that_shuts_down_between_sessions_reports_its_results() {
     job.block_until_exited();
     scene.runner.shutdown.cancel();
     let peer = expect_result_in_next_session(&scene).await;
+    scene.runner.stop(peer).await;
+}
+
+#[tokio::test]
+async fn a_runner_that_shuts_down_before_its_welcome_says_goodbye() {
+    let scene = Scene::start().await;
+    let mut unanswered = scene.manager.accept().await;
+    assert!(matches!(unanswered.read().await, FromRunner::Hello { .. }));
+    scene.runner.shutdown.cancel();
+    let (peer, _) = scene.manager.session(NEVER).await;
+    scene.runner.stop(peer).await;
+}
+
+#[tokio::test]
+async fn a_runner_without_agents_repeats_an_unconfirmed_goodbye() {
+    let scene = Scene::start().await;
+    let (mut peer, _) = scene.manager.session(NEVER).await;
+    peer.desire(1, &[]).await;
+    peer.applied(1).await;
+    scene.runner.shutdown.cancel();
+    peer.goodbye().await;
+    drop(peer);
+    let (peer, _) = scene.manager.session(NEVER).await;
     scene.runner.stop(peer).await;
 }
 

@@ -1,4 +1,5 @@
-//! Reports the results of finished jobs when a runner exits without a confirmed goodbye. Otherwise those jobs could run again.
+//! Opens one more session when a runner exits without a confirmed goodbye, for example because the signal came while it was
+//! connecting. Otherwise its container would be `lost` instead of `stopped`, and jobs that have finished could run again.
 
 use std::time::Duration;
 
@@ -14,8 +15,10 @@ const LIMIT: Duration = Duration::from_secs(6);
 const OPENING: Duration = Duration::from_secs(2);
 
 /// Call it after all agents have stopped: only the reports with a result remain then.
-pub(crate) async fn report_results(runner: &mut Runner) {
-    if runner.has_left || runner.reports.latest().is_empty() {
+pub(crate) async fn say_goodbye(runner: &mut Runner) {
+    // The managers may have admitted a hello whose welcome never arrived.
+    let is_expected = runner.start.has_been_shown() || !runner.reports.latest().is_empty();
+    if runner.has_left || !is_expected {
         return;
     }
     let Some(identity) = runner.identity.take() else {
@@ -24,7 +27,7 @@ pub(crate) async fn report_results(runner: &mut Runner) {
     let _ = timeout(LIMIT, try_each_manager(runner, &identity)).await;
     if !runner.has_left {
         tracing::warn!(
-            "no manager confirmed this runner's shutdown; a job that has just finished may run again"
+            "no manager confirmed this runner's shutdown; its container will count as lost, and a job that has just finished may run again"
         );
     }
 }

@@ -119,6 +119,11 @@ impl Incarnation {
         Ok(self.start)
     }
 
+    /// Whether this start has tried to open a session.
+    pub(crate) fn has_been_shown(&self) -> bool {
+        self.start.session > 0
+    }
+
     /// Keeps the number that this start was given.
     ///
     /// # Errors
