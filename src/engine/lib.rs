@@ -35,6 +35,7 @@ mod project_network;
 mod seeds;
 mod services;
 mod shared_network;
+mod switches;
 mod unsaved;
 mod watch;
 

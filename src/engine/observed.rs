@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::connection::responses::{Event, Inspection, NetworkSettings, Summary};
+use super::{
+    connection::responses::{Event, Inspection, NetworkSettings, Summary},
+    switches::is_enabled,
+};
 use crate::model::{
     ContainerId, HealthStatus, Labels, Name, Networks, ObservedContainer, ObservedState, text::sanitize,
 };
-
-/// The label of containers that are to be watched.
-pub(super) const ENABLED: &str = "quorate.enable=true";
 
 /// The events that are asked for.
 pub(super) const EVENTS: [&str; 8] = [
@@ -64,7 +64,7 @@ pub(super) fn of_event(event: Event) -> Option<Meaning> {
             .map(Meaning::Moved);
     }
     let container = actor.id.filter(|id| is_id(id))?;
-    if !is_enabled(&told) {
+    if !is_enabled(&container, &told) {
         return None;
     }
     let action = event.action?;
@@ -108,7 +108,7 @@ fn state_of(word: &str, ended: ObservedState) -> Option<ObservedState> {
 /// A container of a list: its id, and what is known of it. `None` when it is none of ours.
 pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<ObservedContainer>)> {
     let container = summary.id.filter(|id| is_id(id))?;
-    let labels = summary.labels.filter(is_enabled)?;
+    let labels = summary.labels.filter(|labels| is_enabled(&container, labels))?;
     let word = summary.state.unwrap_or_default();
     let Some(state) = state_of(&word, ObservedState::NotRunning) else {
         return Some((container, None));
@@ -133,7 +133,7 @@ pub(super) fn of_summary(summary: Summary) -> Option<(String, Option<ObservedCon
 pub(super) fn of_inspection(inspection: Inspection) -> Option<ObservedContainer> {
     let container = inspection.id.filter(|id| is_id(id))?;
     let config = inspection.config?;
-    let labels = config.labels.filter(is_enabled)?;
+    let labels = config.labels.filter(|labels| is_enabled(&container, labels))?;
     let told = inspection.state?;
     let word = told.status?;
     let state = state_of(&word, ObservedState::Dead)?;
@@ -218,12 +218,6 @@ fn found(
 
 fn is_id(id: &str) -> bool {
     (1..=MAX_ID).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric())
-}
-
-/// Whether the engine kept to the filter; some ignore what they don't know.
-fn is_enabled(labels: &BTreeMap<String, String>) -> bool {
-    let wanted = ENABLED.split_once('=');
-    wanted.is_some_and(|(key, value)| labels.get(key).is_some_and(|found| found == value))
 }
 
 /// A container's own name. A list also has the aliases that `docker run --link` gives it, such as `/web/database`.

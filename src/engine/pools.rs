@@ -17,7 +17,7 @@ use super::{
     Endpoint, Program, PullFailure,
     adoption::{holder, inside::InsideError},
     connection::{calls::Connection, error::CallError, timeouts::Step},
-    observed::ENABLED,
+    switches::ENABLE,
 };
 use crate::model::{
     EngineUrl, HOLD_SUBCOMMAND, POOL_LABEL, Pool, PoolId, ProjectSite, SHARED_NETWORK, Volume,
@@ -316,8 +316,7 @@ fn body(pool: &Pool, image: &str) -> ContainerCreateBody {
     let labels = spec
         .labels
         .iter()
-        .chain(ENABLED.split_once('='))
-        .chain([(POOL_LABEL, owner.as_str())]);
+        .chain([(ENABLE, "true"), (POOL_LABEL, owner.as_str())]);
     let limit = |amount: u64| i64::try_from(amount).ok().filter(|amount| *amount > 0);
     let entrypoint = match spec.is_for_image() {
         true => vec![holder::BINARY.to_owned(), HOLD_SUBCOMMAND.to_owned()],

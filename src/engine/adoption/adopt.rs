@@ -30,6 +30,7 @@ use crate::{
     Endpoint, Program,
     connection::{calls::Connection, error::CallError, responses::Inspection},
     model::{KEPT_FILES_ROOT, MAY_ADOPT, Name, Selector, text::sanitize},
+    switches,
 };
 
 /// Under which directory everything is.
@@ -110,7 +111,7 @@ pub struct Prepared {
 
 /// Whether a container may be given a runner, by the labels that its engine tells of it.
 pub fn is_meant<'a>(selector: &Selector, label: impl Fn(&str) -> Option<&'a str>) -> bool {
-    label(MAY_ADOPT) != Some("false") && selector.holds(label)
+    label(MAY_ADOPT).and_then(switches::parse) != Some(false) && selector.holds(label)
 }
 
 /// Looks at the container and, if no runner is in it, copies the binary in and tries it out.

@@ -24,7 +24,7 @@ use crate::{
     model::{
         FIREWALL_SUBCOMMAND, MAY_ADOPT, POOL_LABEL, RELAY_TABLE_ARGUMENT, SERVICE_LABEL, SHARED_NETWORK,
     },
-    observed::ENABLED,
+    switches::ENABLE,
 };
 
 const BINARY: &str = "/.quorate-firewall";
@@ -61,7 +61,7 @@ pub(super) fn needed(found: &Inspection, user: u32) -> Option<Table> {
 
 fn body(container: &str, image: Option<String>, table: Table) -> ContainerCreateBody {
     // The image's own labels may ask for adoption.
-    let unlisted = [MAY_ADOPT].into_iter().chain(ENABLED.split('=').next());
+    let unlisted = [MAY_ADOPT, ENABLE].into_iter();
     let mut arguments = vec![FIREWALL_SUBCOMMAND.to_owned()];
     arguments.extend((table == Table::Relay).then(|| RELAY_TABLE_ARGUMENT.into()));
     ContainerCreateBody {

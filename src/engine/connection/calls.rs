@@ -32,7 +32,8 @@ use super::{
 use crate::{
     Endpoint,
     model::{Labels, ObservedContainer, Timestamp},
-    observed::{self, ENABLED, EVENTS, NETWORK_EVENTS},
+    observed::{self, EVENTS, NETWORK_EVENTS},
+    switches::ENABLE,
 };
 
 /// The first API version that reports the origin of an image.
@@ -235,7 +236,7 @@ impl Connection {
             let target = self.versioned(&format!("/events?since={since}&filters={filters}"));
             query::events(self.way.clone(), target).chain(stream::iter([Err(CallError::StreamEnded)]))
         };
-        let containers = stream(json!({"type": ["container"], "label": [ENABLED], "event": EVENTS}));
+        let containers = stream(json!({"type": ["container"], "label": [ENABLE], "event": EVENTS}));
         // Another stream, because a network's events do not carry the container's labels.
         let networks = stream(json!({"type": ["network"], "event": NETWORK_EVENTS}));
         stream::select(containers, networks).boxed()
@@ -254,7 +255,7 @@ impl Connection {
             list.push((container, told));
             Ok(())
         };
-        self.list_with(json!({"label": [ENABLED]}), take).await?;
+        self.list_with(json!({"label": [ENABLE]}), take).await?;
         // Its address may have come to belong to another one.
         self.check().await?;
         Ok(list)
