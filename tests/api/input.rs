@@ -154,6 +154,62 @@ async fn bad_input_is_refused_with_a_code_and_without_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_plausible_mistake_gets_an_error_that_shows_the_right_form() {
+    let manager = Manager::start().await;
+    let http = manager.http();
+    let post = async |path: &str, body: String| {
+        let answer = http.send("POST", path, &[("content-type", JSON)], body).await;
+        (answer.status, answer.json())
+    };
+    let deploy = async |fields: &str| {
+        post(
+            "/api/v1/agents?dry_run=true",
+            format!("{{\"name\": \"a\",\n {fields}}}"),
+        )
+        .await
+    };
+    #[rustfmt::skip]
+    let mistakes = [
+        (r#""command": "python3 app.py 'a b'""#, 422, r#""command": "python3", "args": ["app.py","a b"]"#),
+        (r#""command": "/bin/server --port 80""#, 422, r#""command": "/bin/server", "args": ["--port","80"]"#),
+        (r#""command": "make && ./run""#, 422, r#""command": "sh", "args": ["-c","make && ./run"]"#),
+        (r#""command": ["sleep", "9"]"#, 400, r#""command": "sleep", "args": ["9"]"#),
+        (r#""command": "x", "args": "a b""#, 400, "`args`: …; write a list"),
+        (r#""command": "x", "args": ["-p", 8080]"#, 400, "`args[1]`: …; write one string in quotes"),
+        (r#""command": "x", "env": ["A=b"]"#, 400, r#"`env`: …; write an object, as in {"KEY": "value"}"#),
+        (r#""command": "x", "env": {"A": "b", "PORT": 8080}"#, 400, "`env.PORT`: …; write one string in quotes"),
+        (r#""command": "x", "env": {"DEBUG": true}"#, 400, "`env.DEBUG`: …; write one string in quotes"),
+        (r#""command": "x", "labels": "a=b""#, 400, "`labels`: …; write an object"),
+        (r#""command": "x", "ports": 80"#, 400, "`ports`: …; write a list"),
+        (r#""command": "x", "replicas": "3""#, 400, "`replicas`: …; write a number"),
+        (r#""command": "x", "resources": {"memory_bytes": "1G"}"#, 400, "`resources.memory_bytes`: …; write a number"),
+        (r#""command": "x", "clean_env": "yes""#, 400, "`clean_env`: …; write true or false"),
+        (r#""command": "x", "health": "/healthz""#, 400, "`health`: …; write an object"),
+        (r#""command": "x", "constraints": {"zone": "a"}"#, 400, r#""constraints": "zone=a,gpu""#),
+        (r#""command": "x", "expose": "http""#, 400, r#""expose": {"protocol": "http"}"#),
+    ];
+    for (fields, expected, shown) in mistakes {
+        let (status, problem) = deploy(fields).await;
+        let detail = problem["detail"].as_str().unwrap_or_default();
+        let is_shown = shown.split('…').all(|part| detail.contains(part));
+        assert!(status == expected && is_shown, "{fields}: {problem}");
+    }
+    for fields in [
+        r#""command": "/opt/My App/run""#,
+        r#""command": "./App - copy/run""#,
+        r#""command": "my program", "args": []"#,
+    ] {
+        let (status, answer) = deploy(fields).await;
+        assert_eq!(status, 200, "{fields}: {answer}");
+    }
+    let (_, problem) = post("/api/v1/discovery/scan", r#"{"cidrs": ""}"#.into()).await;
+    assert!(
+        problem["detail"].as_str().unwrap().starts_with("`cidrs`: "),
+        "{problem}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bodies_over_the_bound_are_refused() {
     let manager = Manager::start().await;
     let http = manager.http();

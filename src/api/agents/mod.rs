@@ -9,4 +9,5 @@ mod judged;
 pub(super) mod read;
 pub(super) mod reasons;
 pub(super) mod saves;
+mod spec_body;
 pub(super) mod write;

@@ -8,15 +8,16 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use serde::{Deserialize, de::IgnoredAny};
 
-use super::{dangers, defaults::with_defaults, images::with_digest, judged::JudgedEdit, read::explanation};
+use super::{
+    dangers, defaults::with_defaults, images::with_digest, judged::JudgedEdit, read::explanation, spec_body,
+};
 use crate::{
     App, Routes,
     api_types::{Changed, Created, Danger, DryRun, RollbackRequest, ScaleRequest},
     command::{AgentCommand, AgentEdit, Command, Precondition},
-    http::{Code, Problem, body, params::DEFAULT_LIMIT, precondition, quota::QuotaPermit},
-    model::{Agent, AgentId, AgentSpec, Constraints, Desired, Name},
+    http::{Code, Problem, params::DEFAULT_LIMIT, precondition, quota::QuotaPermit},
+    model::{Agent, AgentId, AgentSpec, Desired, Name},
     openapi::parameters::{Allowing, Expecting, Keyed, Tried},
     plan,
     request::{
@@ -280,22 +281,6 @@ async fn without_body(
     change.make(&body, command).await
 }
 
-/// A spec without `image` requires `command`. Its absence is `invalid_field`, as for any required field.
-#[derive(Deserialize)]
-struct HasCommand {
-    #[serde(rename = "command")]
-    _command: IgnoredAny,
-}
-
-/// Whether a spec's `constraints` is a string but no selector. That is `invalid_spec`, although it is found during decoding.
-fn has_invalid_constraints(body: &[u8]) -> bool {
-    #[derive(Deserialize)]
-    struct Spec {
-        constraints: String,
-    }
-    serde_json::from_slice::<Spec>(body).is_ok_and(|spec| spec.constraints.parse::<Constraints>().is_err())
-}
-
 /// A request for a change.
 struct Change {
     app: App,
@@ -333,17 +318,7 @@ impl Change {
 
     async fn spec(&mut self) -> Result<(Arc<AgentSpec>, Bytes), Problem> {
         let body = self.call.json_bytes().await?;
-        let spec = body::parse::<AgentSpec>(&body).map_err(|problem| {
-            if problem.is(Code::InvalidField) && has_invalid_constraints(&body) {
-                problem.with_code(Code::InvalidSpec)
-            } else {
-                problem
-            }
-        })?;
-        if spec.command.is_empty() && spec.image.is_none() {
-            body::parse::<HasCommand>(&body)?;
-        }
-        spec.check()?;
+        let spec = spec_body::parse(&body)?;
         Ok((Arc::new(spec), body))
     }
 

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::{fs::File, io::AsyncReadExt, time::timeout};
 use tokio_util::io::ReaderStream;
 
+use super::right_form;
 use crate::{
     Code, Problem,
     model::{unknown_field, unknown_variant},
@@ -164,12 +165,12 @@ pub fn expect_json(headers: &HeaderMap) -> Result<(), Problem> {
 /// Reads a value out of JSON.
 ///
 /// # Errors
-/// `malformed_json`, `unknown_field` (with the nearest known one) or `invalid_field`, with the line and column.
+/// `malformed_json`, `unknown_field` (with the nearest known one) or `invalid_field` (with the right form), with the line and column.
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(json).map_err(|error| invalid_json(&error))
+    serde_json::from_slice(json).map_err(|error| invalid_json(json, &error))
 }
 
-fn invalid_json(error: &serde_json::Error) -> Problem {
+fn invalid_json(json: &[u8], error: &serde_json::Error) -> Problem {
     // Serde quotes the offending name or value in full.
     let mut message = abridge(&error.to_string(), MESSAGE_ENDS);
     if let Some((word, _)) = unknown_field(&message).or_else(|| unknown_variant(&message)) {
@@ -182,7 +183,7 @@ fn invalid_json(error: &serde_json::Error) -> Problem {
         (serde_json::error::Category::Data, Some((_, None))) => (Code::UnknownField, message),
         (serde_json::error::Category::Data, None) => match unknown_variant(&message) {
             Some((_, Some(near))) => (Code::InvalidField, format!("{message}; did you mean `{near}`?")),
-            _ => (Code::InvalidField, message),
+            _ => (Code::InvalidField, right_form::explain(json, error, message)),
         },
         _ => (Code::MalformedJson, message),
     };
@@ -300,7 +301,7 @@ mod tests {
             (
                 format!(r#""replicas":"{word}""#),
                 Code::InvalidField,
-                2 * MESSAGE_ENDS + 100,
+                2 * MESSAGE_ENDS + 200,
             ),
         ] {
             let problem = parse::<AgentSpec>(format!("{{{member}}}").as_bytes()).unwrap_err();

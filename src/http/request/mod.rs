@@ -4,4 +4,5 @@ pub mod body;
 pub mod params;
 pub mod path;
 pub mod precondition;
+mod right_form;
 pub mod semantics;

@@ -273,6 +273,16 @@ impl Launch {
 
 /// The file of a command: a path (relative ones from the working directory), or a name on `PATH`.
 pub(crate) fn find_program(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
+    search(command, dir, path).map_err(|why| {
+        if command.contains(' ') && !dir.join(command).exists() {
+            format!("{why}; a command is not split at spaces, so list its arguments separately, as in `args`")
+        } else {
+            why
+        }
+    })
+}
+
+fn search(command: &str, dir: &Path, path: &OsString) -> Result<PathBuf, String> {
     if command.contains('/') {
         let file = dir.join(command);
         return check_program(&file).map(|()| file);
