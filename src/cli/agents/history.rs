@@ -213,11 +213,12 @@ async fn replaced_version(
     }
 }
 
-const RUNNERS_ENTRIES: [&str; 4] = [
+const RUNNERS_ENTRIES: [&str; 5] = [
     ".quorate-files",
     ".quorate-files/code.index",
     ".quorate-files/image",
     ".quorate-files/image/code.index",
+    ".quorate-files/replaced",
 ];
 
 /// The path by which the program knows an entry of a save, if that differs.
@@ -297,7 +298,7 @@ pub(super) async fn files(context: &Context, asked: Files) -> Result<(), CliErro
             all.replica,
             time.unwrap_or_default()
         );
-        // These describe the code, and the program never sees them.
+        // These are the runner's bookkeeping, and the program never sees them.
         all.items
             .retain(|one| !RUNNERS_ENTRIES.contains(&one.path.as_str()));
     }

@@ -20,7 +20,10 @@ use crate::{
     client::{Client, Condition},
     connection::timeouts::{self, patiently},
     interrupt::{self, Interrupts},
-    model::{AgentKind, AgentSpec, AgentState, Desired, FilesPolicy, Name, text::escaped},
+    model::{
+        AgentKind, AgentSpec, AgentState, Desired, FilesPolicy, Name,
+        text::{escaped, for_people},
+    },
     project::credentials::env::SecretEnv,
     terminal::units::lifetime,
 };
@@ -176,7 +179,7 @@ async fn attend(context: &Context, name: &str) -> Result<(), CliError> {
         let Some(failed) = agent.replicas.iter().find(|replica| replica.exit_code != Some(0)) else {
             return is_complete.then_some(()).ok_or_else(|| CliError::local(format!("job {name} has succeeded, but some of its output was lost"), "if the reader was slow, redirect the output to a file; otherwise check the job's container and its disk"));
         };
-        eprintln!("job {name} has failed: {}", escaped(&failed.reason));
+        eprintln!("job {name} has failed: {}", escaped(&for_people(&failed.reason)));
         return CliError::exit(failed.exit_code.unwrap_or(1));
     }
 }
@@ -192,7 +195,7 @@ async fn until_started(client: &Client, name: &str) -> Result<(), CliError> {
         }
         room.check(client, &agent).await?;
         if agent.state == AgentState::Starting && told != agent.reason {
-            eprintln!("-- {}", escaped(&agent.reason));
+            eprintln!("-- {}", escaped(&for_people(&agent.reason)));
             told = agent.reason;
         }
         sleep(LOOK / 4).await;

@@ -14,7 +14,10 @@ use crate::{
     },
     connection::timeouts::patiently,
     containers::inspection,
-    model::{AgentState, text::escaped},
+    model::{
+        AgentState,
+        text::{escaped, for_people},
+    },
     output::word,
     terminal::units::lifetime,
 };
@@ -149,7 +152,7 @@ pub(super) fn progress(agent: &AgentView, replica: &ReplicaView, age: Duration) 
         true => "still waiting for it to listen; `quorate agent get` shows where",
         false => replica.reason.as_str(),
     };
-    format!("{name}/{ordinal} {state}{runs}: {reason}")
+    format!("{name}/{ordinal} {state}{runs}: {}", for_people(reason))
 }
 
 /// Finds out when a replica fits nowhere.

@@ -8,7 +8,10 @@ use clap::{
 use crate::{
     Context,
     client::{Client, EventFilter, Page, types::EventView},
-    model::{EventId, ObjectKind, text::escaped},
+    model::{
+        EventId, ObjectKind,
+        text::{escaped, for_people},
+    },
     output::{self, Output, Row, age, as_sent, moment, or_dash, word},
     terminal::error::CliError,
 };
@@ -134,7 +137,7 @@ fn print(output: &Output, event: &EventView) -> Result<bool, CliError> {
         "{} {} {kind}{name} {what}: {}\n",
         moment(event.at),
         event.id,
-        escaped(&event.reason)
+        escaped(&for_people(&event.reason))
     );
     output::print_on(line.as_bytes())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::model::text::escaped;
+use crate::model::text::{escaped, for_people};
 
 /// A bar for so many bytes. It shows only on a terminal, and is gone once it is dropped.
 pub(crate) fn of_bytes(total: u64) -> ProgressBar {
@@ -28,7 +28,7 @@ pub(crate) struct Lines(BTreeMap<String, String>);
 impl Lines {
     pub(crate) fn show(&mut self, about: &str, line: String) {
         if self.0.get(about) != Some(&line) {
-            eprintln!("{}", escaped(&format!("{about} {line}")));
+            eprintln!("{}", escaped(&for_people(&format!("{about} {line}"))));
             self.0.insert(about.to_owned(), line);
         }
     }
