@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{data_dir::DataDir, ready};
-use crate::{backoff::Backoff, client::Client, process::end};
+use crate::{backoff::Backoff, client::Client, config::SecretString, process::end};
 
 /// The pauses before a child is started again.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -78,6 +78,8 @@ pub(super) struct Child {
     pub number: u16,
     pub files: Files,
     pub restart: bool,
+    /// The URL of a manager's cache. It may have a password, so it is not written to the configuration file.
+    pub redis: Option<SecretString>,
     /// Speaks to it, if it is a manager.
     pub client: Option<Client>,
     pub end: CancellationToken,
@@ -144,6 +146,9 @@ impl Child {
             if ours && !name.to_string_lossy().starts_with("QUORATE_LOGS_") {
                 command.env_remove(name);
             }
+        }
+        if let Some(url) = &self.redis {
+            command.env("QUORATE_REDIS_URL", url.expose());
         }
         let process = command.spawn()?;
         if let Some(id) = process.id() {

@@ -336,7 +336,7 @@ impl DataDir {
             id: u64::from(manager),
             api: address(manager, 0),
             peer: address(manager, 1),
-            session: address(manager, 2),
+            session: self.advertised_session(manager),
         };
         let defaults = ManagerConfig::default();
         ManagerConfig {
@@ -365,11 +365,17 @@ impl DataDir {
         }
     }
 
+    /// The address that runners are given. One that a scan finds in a container cannot reach this machine's loopback address.
+    fn advertised_session(&self, manager: u16) -> Address {
+        let bridge = self.adoption().map(|adoption| adoption.bridge.to_string());
+        Address::new(bridge.as_deref().unwrap_or(HOST), self.port(manager) + 2)
+    }
+
     fn adopting(&self, number: u16, defaults: AdoptionConfig) -> AdoptionConfig {
         let Ok(adoption) = self.adoption() else {
             return defaults;
         };
-        let session = |manager| Address::new(adoption.bridge.to_string(), self.port(manager) + 2);
+        let session = |manager| self.advertised_session(manager);
         AdoptionConfig {
             enabled: true,
             binary: adoption.binary.clone(),

@@ -42,6 +42,7 @@ use self::{
     data_dir::DataDir,
 };
 use crate::{
+    config::SecretString,
     model::Selector,
     process::{block_on, end, parent, shutdown},
     security,
@@ -81,6 +82,9 @@ pub struct DevArgs {
     /// Create a container pool named `dev` on the local Docker Engine, with an image built from this binary
     #[arg(long, conflicts_with_all = ["adopt", "no_adopt"])]
     pool: bool,
+    /// Copy the cluster's state to this Redis server and publish each change there, such as `redis://127.0.0.1:6379`
+    #[arg(long, value_name = "URL", value_parser = redis_url)]
+    redis: Option<SecretString>,
     /// Exit when the parent process, which must have this PID, exits
     #[arg(long, value_name = "PID", hide = true)]
     die_with: Option<u32>,
@@ -92,6 +96,13 @@ const HERE: &str = "quorate-dev";
 /// An empty one counts as not given, as everywhere.
 fn directory() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(|dir| if dir.is_empty() { HERE.into() } else { dir.into() })
+}
+
+fn redis_url(url: &str) -> Result<SecretString, &'static str> {
+    match url.split_once("://") {
+        Some(("redis" | "rediss", server)) if !server.is_empty() => Ok(SecretString::new(url)),
+        _ => Err("write it as redis://HOST:PORT, or as rediss://HOST:PORT for TLS"),
+    }
 }
 
 /// Runs the cluster until a signal; gives the exit code.
@@ -125,6 +136,7 @@ async fn cluster(dir: &Arc<DataDir>, args: &DevArgs, shutdown: &CancellationToke
         number,
         files: dir.files(kind, number),
         restart: !args.no_restart,
+        redis: args.redis.clone().filter(|_| kind == ProcessKind::Manager),
         client,
         end: end.clone(),
     };
