@@ -34,7 +34,7 @@ SIMULATION = --package quorate-simulation --features quorate-simulation/simulati
 SIMULATE = SEEDS=$(SEEDS) FROM=$(FROM) SEED=$(SEED) TICKS=$(TICKS) $(SIMULATION_CARGO) test --locked --profile simulation $(SIMULATION) \
 	-- --nocapture $(ARGS)
 
-.PHONY: demo help quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static short planted simulation jepsen \
+.PHONY: demo help quick test test-system test-containerd test-faults test-all test-ci test-one tools lint static faults short planted simulation jepsen \
 	soak measure bench scale profiling build release client client-macos install fmt image compat cgroup1 cgroup2 dist dist-check test-guide screenshots
 
 ##@ Try it
@@ -121,6 +121,10 @@ static:
 	$(TEST_CARGO) build $(TEST_FLAGS) $(TEST_PACKAGES) $(TARGETS)
 	@mkdir -p target/static
 	strip -o target/static/quorate target/$(TARGET)/debug/quorate
+
+## Partition and kill managers under load for a minute, and check the history
+faults: static
+	target/$(TARGET)/debug/jepsen run --workload register --nemesis partition,kill --time 45 --rate 200 --store target/jepsen $(ARGS)
 
 ## Run a few fault sets with every workload, on the test build
 short: static
