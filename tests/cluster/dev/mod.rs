@@ -325,6 +325,12 @@ fn demo(args: &[&str]) -> (String, u32) {
     let said = |word: &str| words.lines().filter(|line| line.ends_with(word)).count();
     assert_eq!((said(": hello"), said(": bonjour")), (4, 2), "{words}");
     assert!(words.contains("the guest book has all "), "{words}");
+    let spread = words.lines().find(|line| line.contains("the load has spread"));
+    assert_eq!(
+        spread.map(|line| line.matches("2 in ").count()),
+        Some(3),
+        "{words}"
+    );
     (words, child.id())
 }
 

@@ -1,5 +1,5 @@
-//! `quorate demo` shows a cluster updating an agent. Then a guest book keeps every acknowledged entry through the loss of the
-//! leader and of its container.
+//! `quorate demo` shows a cluster updating an agent, and spreading its load to a new container. Then a guest book keeps every
+//! acknowledged entry through the loss of the leader and of its container.
 //!
 //! The demo starts `quorate dev` and uses only what any user could: it deploys through a follower, kills processes by their
 //! PID files and containers with `docker kill`, and verifies each step through the API. If a step does not succeed in time,
@@ -10,6 +10,7 @@ mod guestbook;
 mod hosts;
 mod python;
 mod replicas;
+mod spreading;
 mod stage;
 mod steps;
 
@@ -92,7 +93,7 @@ impl Scene {
             Some(why) => println!("Not using Docker ({why}): runners will be local processes."),
         }
         let with_docker = missing.is_none();
-        println!("\n[1/6] Start three managers");
+        println!("\n[1/7] Start three managers");
         let stage = self
             .stage
             .insert(Stage::start(&self.dir, args.port, !with_docker).await?);
@@ -124,7 +125,7 @@ impl Scene {
     /// Removes what was made; each part says by itself what it could not do.
     async fn clear(&mut self, worked: bool) {
         if let Some(mut hosts) = self.hosts.take() {
-            hosts.remove();
+            hosts.remove().await;
         }
         if let Some(stage) = self.stage.take() {
             stage.stop().await;

@@ -1,6 +1,7 @@
 //! The `quorate dev` that the demonstration plays on.
 
 use std::{
+    ffi::OsStr,
     fs, io,
     net::TcpListener,
     path::{Path, PathBuf},
@@ -142,6 +143,27 @@ impl Stage {
         Ok((sessions.collect::<Vec<_>>().join(","), token.trim().to_owned()))
     }
 
+    /// Starts another runner with the configuration of the first. [`Self::kill`] finds it by its name.
+    pub fn start_runner(&self, name: &str) -> io::Result<AddedRunner> {
+        let data = self.dir.join(name);
+        let log = fs::File::create(self.dir.join(format!("{name}.log")))?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["runner", "--name", name, "--data-dir"]).arg(&data);
+        command.arg("--config").arg(self.dir.join("runner-1/runner.toml"));
+        command.args(["--die-with", &std::process::id().to_string()]);
+        // The user's environment may configure another runner.
+        let is_setting = |key: &OsStr| key.as_encoded_bytes().starts_with(b"QUORATE_");
+        command
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(key, _)| !is_setting(key)));
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let process = command.process_group(0).kill_on_drop(true).spawn()?;
+        if let Some(id) = process.id() {
+            fs::write(self.dir.join(format!("{name}.pid")), format!("{id}\n"))?;
+        }
+        Ok(AddedRunner { process, data })
+    }
+
     /// Kills a process of the cluster, `manager-1` say, as `kill -9` does.
     pub fn kill(&self, name: &str) -> io::Result<()> {
         let path = self.dir.join(format!("{name}.pid"));
@@ -151,14 +173,33 @@ impl Stage {
     }
 
     /// Ends the cluster in order.
-    pub async fn stop(mut self) {
-        if let Some(id) = self.dev.id().and_then(|id| i32::try_from(id).ok()) {
-            // It may have ended in this moment.
-            let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
-        }
-        if timeout(STOPS_WITHIN, self.dev.wait()).await.is_err() {
-            println!("the cluster did not stop in time; killing it");
-        }
+    pub async fn stop(self) {
+        terminate(self.dev, "the cluster").await;
+    }
+}
+
+/// A runner that the demo has started beside those of `quorate dev`.
+pub(super) struct AddedRunner {
+    process: Child,
+    data: PathBuf,
+}
+
+impl AddedRunner {
+    /// Stops it, and removes its read-only bundles so that its directory can be deleted.
+    pub async fn stop(self) {
+        terminate(self.process, "a runner").await;
+        crate::runner::remove_bundles(&self.data);
+    }
+}
+
+/// Sends SIGTERM and waits for the exit. A process that takes too long is killed when it is dropped.
+async fn terminate(mut process: Child, what: &str) {
+    if let Some(id) = process.id().and_then(|id| i32::try_from(id).ok()) {
+        // It may have just exited.
+        let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
+    }
+    if timeout(STOPS_WITHIN, process.wait()).await.is_err() {
+        println!("{what} did not stop in time; killing it");
     }
 }
 

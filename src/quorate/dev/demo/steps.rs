@@ -8,7 +8,7 @@ use super::{
     guestbook::{self, Visitor},
     hosts::Hosts,
     python::Python,
-    replicas,
+    replicas, spreading,
     stage::Stage,
 };
 use crate::{
@@ -33,20 +33,23 @@ const UNMOVED: Duration = Duration::from_secs(5);
 const TRY: Duration = Duration::from_secs(1);
 
 pub(super) async fn show(stage: &Stage, hosts: &mut Hosts) -> io::Result<()> {
-    println!("\n[2/6] Wait for two containers");
+    println!("\n[2/7] Wait for two containers");
     let all = stage.client(stage.ids(), TRY)?;
     let python = Python::find();
     let names = hosts.start(stage, python.as_ref())?;
     ready(&all, &names).await?;
 
-    println!("\n[3/6] Deploy two replicas, read their output, update them and roll back");
+    println!("\n[3/7] Deploy two replicas, read their output, update them and roll back");
     replicas::show(stage, &stage.client(stage.ids(), STEP)?, &hosts.program()?).await?;
+
+    println!("\n[4/7] Add a container, and watch the load spread");
+    spreading::show(stage, &stage.client(stage.ids(), STEP)?, hosts).await?;
 
     let python = python.filter(|python| hosts.can_run(python));
     if python.is_some() {
-        println!("\n[4/6] Deploy a plain SQLite guest book with `sync`, through a follower");
+        println!("\n[5/7] Deploy a plain SQLite guest book with `sync`, through a follower");
     } else {
-        println!("\n[4/6] Deploy another agent through a follower");
+        println!("\n[5/7] Deploy another agent through a follower");
         println!(
             "      leaving out the SQLite guest book, which needs a `python3` with the `sqlite3` module"
         );
@@ -74,11 +77,11 @@ async fn kill_leader_and_container(
     leader: u64,
     before: &AgentView,
 ) -> io::Result<()> {
-    println!("\n[5/6] Kill the leader, manager {leader} (kill -9)");
+    println!("\n[6/7] Kill the leader, manager {leader} (kill -9)");
     kill_leader(stage, leader, before).await?;
 
     let home = container(before)?;
-    println!("\n[6/6] Kill the agent's container, {home} ({})", hosts.way());
+    println!("\n[7/7] Kill the agent's container, {home} ({})", hosts.way());
     let all = stage.client(others(stage, leader), TRY)?;
     let begin = Instant::now();
     hosts.kill(&home, stage).await?;
@@ -101,7 +104,7 @@ fn others(stage: &Stage, leader: u64) -> impl Iterator<Item = u64> + use<> {
     stage.ids().filter(move |id| *id != leader)
 }
 
-async fn ready(client: &Client, names: &[String]) -> io::Result<()> {
+pub(super) async fn ready(client: &Client, names: &[String]) -> io::Result<()> {
     let begin = Instant::now();
     for name in names {
         until(&format!("container {name} to be ready"), async || {
@@ -110,11 +113,7 @@ async fn ready(client: &Client, names: &[String]) -> io::Result<()> {
         })
         .await?;
     }
-    println!(
-        "      {} are ready after {:.1?}",
-        names.join(" and "),
-        begin.elapsed()
-    );
+    println!("      ready after {:.1?}: {}", begin.elapsed(), names.join(", "));
     Ok(())
 }
 
