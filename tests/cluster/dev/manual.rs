@@ -43,12 +43,17 @@ fn shell(program: &Path, dir: &Path, line: &str) -> String {
 
 /// Runs a class of `tests/docs/test_manual.py`, which compares each command's output with the page.
 fn follow(class: &str) {
+    follow_with(Path::new(QUORATE), class);
+}
+
+/// Like [`follow`], with another build of the binary.
+fn follow_with(program: &Path, class: &str) {
     let ports = free_ports();
     let output = Command::new("python3")
         .args(["-B", "-m", "unittest", "--verbose"])
         .arg(format!("test_manual.{class}"))
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/docs"))
-        .env("QUORATE_PROGRAM", QUORATE)
+        .env("QUORATE_PROGRAM", program)
         .env("QUORATE_PORT", ports.first.to_string())
         .output()
         .unwrap();
@@ -64,6 +69,18 @@ fn the_readme_works_as_written() {
 #[test]
 fn the_first_guide_works_as_written() {
     follow("GettingStarted");
+}
+
+#[test]
+#[ignore = "make test-system: needs Docker"]
+fn the_readme_works_with_its_container() {
+    follow_with(&yard::program(), "ReadmeWithDocker");
+}
+
+#[test]
+#[ignore = "make test-system: needs Docker, Redis"]
+fn the_guide_to_the_api_works_as_written() {
+    follow_with(&yard::program(), "ApiGuide");
 }
 
 /// Removes a container and its image, which have one name.
