@@ -122,8 +122,8 @@ class Reader(unittest.TestCase):
 
     def shell(self, command):
         """Runs a command line, and keeps the variables that it sets for the next one."""
-        script = f"[ ! -e .variables ] || . ./.variables\n{self.functions}set -ae\n{with_own_ports(command)}\nexport -p > .variables"
-        line = ["sh", "-c", script]
+        script = f"[ ! -e .variables ] || . ./.variables\nset -ae\n{with_own_ports(command)}\nexport -p > .variables"
+        line = ["sh", "-c", self.functions + script]
         return subprocess.run(
             line, cwd=self.home, env=self.env, input="", capture_output=True, text=True, timeout=TIMEOUT, check=False
         )
