@@ -86,7 +86,11 @@ impl State {
             .drain
             .as_ref()
             .is_some_and(|drain| drain.by_runner || is_pooled);
-        let without = current.map_or_else(|| self.clone(), |one| self.without(one));
+        // `State::without` would count its change, and the counts are not up to date within an entry.
+        let mut without = self.clone();
+        if let Some(current) = current {
+            without.end_placement(current, None);
+        }
         is_wanted && !is_going_away && without.takes_back(agent, home)
     }
 
