@@ -3,6 +3,8 @@
 //! Both figures are estimates. The size is that of the save's archive, and a runner reports its free space once a minute. A move that
 //! fails in spite of the filter is undone or rolled back.
 
+use std::time::Duration;
+
 use super::FilterFailure;
 use crate::{
     State,
@@ -11,6 +13,9 @@ use crate::{
 
 /// Smaller files fit on any disk that is not full. Most replicas have no more, and then the filter costs nothing.
 const NEGLIGIBLE_BYTES: u64 = 1 << 20;
+
+/// The time within which a runner reports that files have taken a notable part of its disk.
+const REPORTED_WITHIN: Duration = Duration::from_secs(120);
 
 impl State {
     /// The disk space that a replica needs to restore its files, or 0 if that is negligible.
@@ -76,8 +81,11 @@ impl State {
             .map_or(placement.epoch, |one| one.began);
         let is_restoring =
             placement.role == PlacementRole::Incoming || placement.state == AgentState::Assigned;
-        // A report of the disk changes the container's version.
-        (is_restoring || came > container.version)
+        // A report changes the container's version. There is none if the free space has hardly changed.
+        let is_new = placement
+            .running_since
+            .is_none_or(|since| self.now.since(since) < REPORTED_WITHIN);
+        (is_restoring || is_new && came > container.version)
             && self.previous_container(placement.replica) != Some(container.id)
     }
 }

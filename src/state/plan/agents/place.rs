@@ -252,7 +252,9 @@ impl Planner {
         };
         let mut commands = Vec::new();
         for (key, line) in self.lines.iter_mut().filter(|(_, line)| line.sleeps) {
-            line.sleeps = key.tier.priority.0 == 0;
+            // Disk space that was promised to another replica is released by time alone.
+            let has_files = key.agent.is_some() && line.replicas.iter().any(|id| state.files_bytes(*id) > 0);
+            line.sleeps = key.tier.priority.0 == 0 && !has_files;
             if !line.told {
                 commands.extend(line.overdue(state, now, limit));
             }

@@ -141,6 +141,8 @@ struct Rebalancer<'a> {
     moves: Vec<Move>,
     /// How many more scans of all containers the plan may make.
     tries: usize,
+    /// Whether the plan includes the replicas that `update.min_healthy` holds back for now.
+    waits_for_budgets: bool,
     /// The replicas that were looked at, with the reason if they stay.
     tried: BTreeMap<ReplicaId, Option<&'static str>>,
 }
@@ -161,11 +163,29 @@ impl<'a> Rebalancer<'a> {
             supposed: sources.fold(state.clone(), |state, source| state.without(source)),
             moves: Vec::new(),
             tries: weighings / state.counts().containers.max(100),
+            waits_for_budgets: false,
             tried: BTreeMap::new(),
         }
     }
 
     fn run(&mut self) {
+        self.pass();
+        // A replica that must wait for its budget is planned last, so that it takes no move from one that can go now.
+        if self.mode != Mode::Automatic {
+            self.waits_for_budgets = true;
+            let state = self.state;
+            let has_budget = |id| {
+                state
+                    .active(id)
+                    .is_some_and(|one| state.may_interrupt(one, state.now()))
+            };
+            self.tried
+                .retain(|id, reason| reason.is_none() || has_budget(*id));
+            self.pass();
+        }
+    }
+
+    fn pass(&mut self) {
         self.spread();
         self.level();
     }
@@ -316,6 +336,8 @@ impl<'a> Rebalancer<'a> {
         } else if self.mode == Mode::Automatic {
             // An agent without budget must not use up the moves of every round.
             state.has_turn(source).err()
+        } else if !self.waits_for_budgets && !state.may_interrupt(source, state.now()) {
+            Some("too few other replicas are healthy for `update.min_healthy`")
         } else {
             None
         }

@@ -297,6 +297,17 @@ fn a_rebalance_says_why_it_leaves_each_replica() {
     }
 }
 
+#[test]
+fn a_replica_that_waits_for_its_budget_takes_no_move_from_another() {
+    let mut bench = with_disks(&[100, 100]);
+    bench.running_in(&[1, 2], 1, 100, json!({"update": {"min_healthy": 1}}));
+    bench.running_in(&[1, 1], 2, 100, json!({"update": {"min_healthy": 1}}));
+    bench.running_in(&[1], 3, 100, json!({}));
+    bench.report(1, 2, AgentState::Starting).unwrap();
+    let first = rebalance(&bench.state, 1).moves[0];
+    assert_eq!(first.replica, replica(3));
+}
+
 /// Container 2 is lost, and its runner starts again.
 fn flap(bench: &mut StateFixture) {
     bench.judge(2, ContainerState::Lost, true).unwrap();

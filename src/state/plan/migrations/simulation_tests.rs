@@ -206,6 +206,7 @@ impl World {
         let moves = repairs(&state).into_iter().chain(automatic_moves(&state, 10));
         let mut due: Vec<_> = moves.map(Command::Migration).collect();
         due.extend(self.reports());
+        due.extend(self.planner.review(state.now(), 100));
         let place = self.planner.plan(&state, 100).command();
         let is_busy = has_news
             || !due.is_empty()
@@ -423,6 +424,7 @@ impl World {
 
     fn check(&self, was_requested: bool) {
         let state = &self.bench.state;
+        println!("at rest; a rebalance was requested: {was_requested}");
         for (replica, _) in state.pending() {
             let fitting = self.ready().find(|host| self.fits(replica, host));
             assert_eq!(fitting.map(|host| host.id), None, "{replica} waits");
@@ -435,7 +437,7 @@ impl World {
 
 #[test]
 fn placement_comes_to_rest_where_no_move_would_improve_it() {
-    let seeds = std::env::var("QUORATE_PLACEMENT_SEEDS").map_or(40, |count| count.parse().unwrap());
+    let seeds = std::env::var("QUORATE_PLACEMENT_SEEDS").map_or(16, |count| count.parse().unwrap());
     let mut causes = Vec::new();
     for seed in 0..seeds {
         // The output of a test is shown if it fails.

@@ -12,7 +12,7 @@ use super::drain::failed_targets;
 use crate::{
     State,
     command::Move,
-    fit::{FeasibilityChecker, TopologyCounts},
+    fit::{FeasibilityChecker, FilterFailure, TopologyCounts},
     model::{
         Agent, AgentState, Container, ContainerId, ContainerState, Domain, MigrationCause, Name, Placement,
         RETURN_MEMORY,
@@ -154,7 +154,9 @@ impl<'a> Survey<'a> {
         let checker = FeasibilityChecker::of(state, agent);
         let targets: Vec<_> = state
             .containers(None)
-            .filter(|one| is_eligible(one) && checker.check(one).is_ok())
+            .filter(|one| is_eligible(one))
+            // The replica that would move may be the one that anti-affinity counts.
+            .filter(|one| matches!(checker.check(one), Ok(()) | Err(FilterFailure::AntiAffinity { .. })))
             .map(|one| Crowd::of(&counts, one))
             .collect();
         sources.iter().find_map(|(here, source)| {
