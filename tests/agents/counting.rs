@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
 use quorate_client::types::{AgentView, MigrationView};
-use quorate_model::{AgentState, MigrationStep};
+use quorate_model::{AgentState, MigrationCause, MigrationStep};
 use serde_json::{Value, json};
 
 use crate::stage::Stage;
@@ -94,10 +94,11 @@ impl Stage {
         .await
     }
 
-    /// The last migration of an agent.
+    /// The last migration of an agent, other than a failover.
     pub async fn migration(&self, name: &str) -> Option<MigrationView> {
         let all = self.client.migrations(&Default::default()).await.unwrap().items;
-        all.into_iter().find(|one| one.agent_name.as_str() == name)
+        all.into_iter()
+            .find(|one| one.agent_name.as_str() == name && one.cause != MigrationCause::Failover)
     }
 
     /// Waits until that is at a step.

@@ -11,12 +11,6 @@ use crate::{
     support::Cluster,
 };
 
-async fn with_one_runner() -> Stage {
-    let mut stage = Stage::without_docker(Cluster::of(1)).await;
-    stage.add_process("a").await;
-    stage
-}
-
 async fn moves_for(stage: &Stage, name: &str, cause: MigrationCause) {
     let has_moved = async || {
         let last = stage.migration(name).await;
@@ -28,7 +22,7 @@ async fn moves_for(stage: &Stage, name: &str, cause: MigrationCause) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_drain_brings_the_replica_back_with_the_last_writes_and_goes_on_elsewhere() {
-    let mut stage = with_one_runner().await;
+    let mut stage = Stage::with_processes(&["a"]).await;
     let script =
         r#"echo "${BROKEN:-fine}" >> $QUORATE_STATE_DIR/starts; test $BROKEN || exec sleep 1000; exit 1"#;
     let fields = json!({"checkpoint": {"directory": true}, "restart": "never"});
@@ -50,7 +44,7 @@ async fn a_failed_drain_brings_the_replica_back_with_the_last_writes_and_goes_on
 
 #[tokio::test(flavor = "multi_thread")]
 async fn load_spreads_by_itself_and_exclusive_replicas_follow_on_request() {
-    let mut stage = with_one_runner().await;
+    let mut stage = Stage::with_processes(&["a"]).await;
     for (name, fields) in [
         ("pinned", json!({"replicas": 3, "rebalance": false})),
         ("exclusive", json!({})),
@@ -90,7 +84,7 @@ async fn load_spreads_by_itself_and_exclusive_replicas_follow_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_setting_turns_rebalancing_off_and_on_but_a_broken_constraint_is_always_repaired() {
-    let mut stage = with_one_runner().await;
+    let mut stage = Stage::with_processes(&["a"]).await;
     stage.ok("cluster settings rebalance.every=0s").await;
     let fields = json!({"replicas": 3, "on_disconnect": "at_least_once"});
     stage.deploy("web", IDLE, unsettled(fields)).await;
@@ -118,11 +112,11 @@ async fn a_stored_network_is_scanned_unless_the_manager_may_not_reach_it() {
     listener.set_nonblocking(true).unwrap();
     let port = listener.local_addr().unwrap().port();
     let line = format!("cluster settings discovery.cidrs=127.0.0.1/32 discovery.ports={port}");
-    let closed = Stage::without_docker(Cluster::of(1).set("destinations.loopback", "false")).await;
+    let closed = Stage::without_docker(Cluster::of(3).set("destinations.loopback", "false")).await;
     closed
         .fails(&line, 2, "`discovery.cidrs` contains 127.0.0.1/32")
         .await;
-    let open = Stage::without_docker(Cluster::of(1).set("destinations.loopback", "true")).await;
+    let open = Stage::without_docker(Cluster::of(3).set("destinations.loopback", "true")).await;
     open.ok(&line).await;
     let is_probed = async || listener.accept().is_ok();
     open.cluster.eventually("the port is probed", is_probed).await;
