@@ -175,7 +175,7 @@ async fn a_plausible_mistake_gets_an_error_that_shows_the_right_form() {
         (r#""command": "make && ./run""#, 422, r#""command": "sh", "args": ["-c","make && ./run"]"#),
         (r#""command": ["sleep", "9"]"#, 400, r#""command": "sleep", "args": ["9"]"#),
         (r#""command": "x", "args": "a b""#, 400, "`args`: …; write a list"),
-        (r#""command": "x", "args": ["-p", 8080]"#, 400, "`args[1]`: …; write one string in quotes"),
+        (r#""command": "x", "args": ["-p", 8080]"#, 400, "`args`: …; write one string in quotes"),
         (r#""command": "x", "env": ["A=b"]"#, 400, r#"`env`: …; write an object, as in {"KEY": "value"}"#),
         (r#""command": "x", "env": {"A": "b", "PORT": 8080}"#, 400, "`env.PORT`: …; write one string in quotes"),
         (r#""command": "x", "env": {"DEBUG": true}"#, 400, "`env.DEBUG`: …; write one string in quotes"),

@@ -172,12 +172,12 @@ class GettingStarted(Reader):
 
     def test_a_newcomers_mistakes_get_plain_messages(self) -> None:
         self.start(Step("quorate dev"))
-        self.type(Step("mkdir app; echo 'date > notes; exec sleep 600' > app/run.sh; quorate deploy app"))
-        self.type(Step("until quorate agent files app | grep -q notes; do sleep 0.2; done"))
-        self.assertNotIn(".quorate-files", self.shell("quorate agent files app").stdout)
+        self.type(Step("mkdir diary; echo 'date > notes; exec sleep 600' > diary/run.sh; quorate deploy diary"))
+        self.type(Step("until quorate agent files diary | grep -q notes; do sleep 0.2; done"))
+        self.assertNotIn(".quorate-files", self.shell("quorate agent files diary").stdout)
 
-        deploy = self.shell("echo 'echo boom; exit 3' > app/run.sh; quorate deploy app")
-        job = self.shell("quorate agent run --name once -- sh app/missing.sh")
+        deploy = self.shell("echo 'echo boom; exit 3' > diary/run.sh; quorate deploy diary")
+        job = self.shell("quorate agent run --name once -- sh diary/missing.sh")
         for done in (deploy, job):
             self.assertIn("last output: ", done.stderr)
             self.assertNotIn("last words", done.stderr)
