@@ -354,12 +354,11 @@ async fn a_certificate_is_kept_and_a_refusal_for_good_ends_the_runner() {
     let mut config = cluster.config(dir.path(), &[&manager]);
     let runner = Running::start(config.clone());
     cluster.enroll(&manager).await;
-    let (peer, before) = manager.session(NEVER).await;
+    let (mut peer, before) = manager.session(NEVER).await;
     let taken = Running::start(config.clone()).end().await;
     assert!(matches!(taken, Err(RunnerError::Taken(_))), "{taken:?}");
-    runner.shutdown.cancel();
-    drop(peer);
-    runner.end().await.unwrap();
+    peer.read().await;
+    runner.stop(peer).await;
 
     // No token is needed any more.
     config.join_token = None;
@@ -422,9 +421,9 @@ async fn a_runner_that_comes_back_ends_what_an_earlier_start_left() {
         runner,
         ..
     } = Scene::start().await;
-    drop(manager.session(NEVER).await);
-    runner.shutdown.cancel();
-    runner.end().await.unwrap();
+    let (mut peer, _) = manager.session(NEVER).await;
+    peer.read().await;
+    runner.stop(peer).await;
 
     // What an agent started in a group of its own is not tied to the runner's life.
     let left = |container: String| {

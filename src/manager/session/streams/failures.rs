@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use axum::response::Response;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::Instant,
@@ -21,7 +20,7 @@ use tokio_util::io::InspectReader;
 
 use super::{Streams, proxy::Destination};
 use crate::{
-    http::Problem,
+    http::{Problem, Response},
     model::{Placement, PlacementId},
     wire::streams::Stream,
 };
