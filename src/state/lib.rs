@@ -427,14 +427,6 @@ impl State {
         self.answers.find(key)?.ok()
     }
 
-    /// Whether nothing that placements depend on differs between two states. Compares by identity:
-    /// `false` may be wrong, `true` never is.
-    pub fn same_placing(&self, other: &Self) -> bool {
-        self.containers.ptr_eq(&other.containers)
-            && self.index.pending.ptr_eq(&other.index.pending)
-            && self.index.placed.ptr_eq(&other.index.placed)
-    }
-
     /// Log time: the latest clock any proposer has shown.
     pub fn now(&self) -> Timestamp {
         self.now

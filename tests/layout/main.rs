@@ -14,7 +14,7 @@ use std::{
 const OWNED: [(&str, &[&str]); 15] = [
     ("blake3", &["save_format"]),
     ("flate2", &["archive"]),
-    ("zstd", &["archive"]),
+    ("zstd", &["archive", "save_format"]),
     ("hickory_resolver", &["dns"]),
     ("age", &["security"]),
     ("instant_acme", &["acme"]),

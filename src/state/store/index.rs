@@ -107,6 +107,14 @@ pub struct Placed {
 }
 
 impl State {
+    /// Whether nothing that placements depend on differs between two states. Compares by identity:
+    /// `false` may be wrong, `true` never is.
+    pub fn same_placing(&self, other: &Self) -> bool {
+        self.containers.ptr_eq(&other.containers)
+            && self.index.pending.ptr_eq(&other.index.pending)
+            && self.index.placed.ptr_eq(&other.index.placed)
+    }
+
     pub(crate) fn compute_index(&self) -> Index {
         let mut index = Index::default();
         for container in self.containers.values() {

@@ -83,6 +83,7 @@ const TABLES: &[(&str, Counts)] = &[
     ("placements", Along("agents")),
     ("holds", Along("agents")),
     ("unsaved", Along("agents")),
+    ("inline-deltas", Along("saves")),
     ("directories", Along("agents")),
     ("restore-points", Along("agents")),
     ("restores", Along("agents")),
