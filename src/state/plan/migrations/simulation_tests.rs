@@ -269,12 +269,16 @@ impl World {
         self.bench.state.placements.keys().copied().collect()
     }
 
+    fn finish_work(&mut self) {
+        assert!((0..1_000).any(|_| !self.step()), "the cluster stays busy");
+    }
+
     /// Runs until two days change no placement, which outlasts every delay of the planners.
     fn come_to_rest(&mut self) {
         for _ in 0..20 {
             let before = self.placements();
             self.bench.pass(2 * DAY);
-            assert!((0..1_000).any(|_| !self.step()), "the cluster stays busy");
+            self.finish_work();
             if self.placements() == before {
                 return;
             }
@@ -293,6 +297,8 @@ impl World {
             for command in [start].into_iter().chain(begins).chain([end]) {
                 self.apply(Command::Migration(command));
             }
+            // The moves would miss their deadlines if days passed first.
+            self.finish_work();
             self.come_to_rest();
             if self.placements() == before {
                 return;
