@@ -399,7 +399,7 @@ impl World {
             .ready()
             .filter(|one| one.id != home.id && self.fits(replica, one))
         {
-            let move_there = format!("{replica} could move from {} to {}", home.name, other.name);
+            let move_there = format!("{replica} of {spec:?} could move from {} to {}", home.name, other.name);
             assert!(
                 self.meets_constraints(replica, home),
                 "{move_there}, to meet its constraints"
@@ -431,6 +431,17 @@ impl World {
     fn check(&self, was_requested: bool) {
         let state = &self.bench.state;
         println!("at rest; a rebalance was requested: {was_requested}");
+        for host in self.ready() {
+            let replicas = state.placements_in(host.id).map(|one| one.replica.to_string());
+            println!(
+                "{}: {:?}, {} millicores, {} MiB free, {:?}",
+                host.name,
+                ["zone", "quorate.machine"].map(|key| host.fact(key)),
+                self.used_millis(host.id),
+                self.free_mib(host.id),
+                Vec::from_iter(replicas)
+            );
+        }
         for (replica, _) in state.pending() {
             let fitting = self.ready().find(|host| self.fits(replica, host));
             assert_eq!(fitting.map(|host| host.id), None, "{replica} waits");
