@@ -127,10 +127,7 @@ async fn a_replica_is_restored_to_a_save_that_is_still_in_the_state() {
     let saves: Value = serde_json::from_str(&saves).unwrap();
     let version = &saves["items"].as_array().unwrap().last().unwrap()["version"];
     scene.stage.exec("app", "rm $QUORATE_STATE_DIR/[0-9]").await;
-    scene
-        .stage
-        .ok(&format!("agent restore app --to {version}"))
-        .await;
+    scene.stage.ok(&format!("agent restore app --to {version}")).await;
     scene.stage.running("app").await;
     let notes = scene.stage.exec("app", "cat $QUORATE_STATE_DIR/[0-9]").await;
     assert_eq!(notes.trim(), scene.acknowledged.concat());

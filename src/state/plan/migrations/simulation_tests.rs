@@ -275,6 +275,8 @@ impl World {
 
     /// Runs until two days change no placement, which outlasts every delay of the planners.
     fn come_to_rest(&mut self) {
+        // Moves that are under way would miss their deadlines if days passed first.
+        self.finish_work();
         for _ in 0..20 {
             let before = self.placements();
             self.bench.pass(2 * DAY);
@@ -297,8 +299,6 @@ impl World {
             for command in [start].into_iter().chain(begins).chain([end]) {
                 self.apply(Command::Migration(command));
             }
-            // The moves would miss their deadlines if days passed first.
-            self.finish_work();
             self.come_to_rest();
             if self.placements() == before {
                 return;
@@ -399,7 +399,10 @@ impl World {
             .ready()
             .filter(|one| one.id != home.id && self.fits(replica, one))
         {
-            let move_there = format!("{replica} of {spec:?} could move from {} to {}", home.name, other.name);
+            let move_there = format!(
+                "{replica} of {spec:?} could move from {} to {}",
+                home.name, other.name
+            );
             assert!(
                 self.meets_constraints(replica, home),
                 "{move_there}, to meet its constraints"
