@@ -145,6 +145,8 @@ fn a_file_that_is_only_named_like_a_log_holds_output() {
     ] {
         let (mut replica, mut program) = with_mapper();
         fs::write(replica.path("orders.log"), "").unwrap();
+        // The new tracker would otherwise get this event, and count it as the file's first write.
+        replica.save();
         replica.chain = Chain::default();
         track_with_logs(&mut replica, files.clone());
         assert!(settle(&mut replica));
