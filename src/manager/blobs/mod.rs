@@ -109,6 +109,7 @@ pub struct Blobs {
     missing: AtomicU64,
     /// The disk space that is promised to saves in progress.
     reserved: AtomicU64,
+    small_saves: room::SmallSaves,
     /// Whether nobody had any of the blobs that it last asked for.
     stuck: AtomicBool,
     /// The states whose blobs are being read: for a client's snapshot, and for a scheduled backup.
@@ -133,6 +134,7 @@ impl Blobs {
             helpful: AtomicU64::new(0),
             missing: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
+            small_saves: room::SmallSaves::default(),
             stuck: AtomicBool::new(false),
             spared: Mutex::default(),
             removal_checks: RemovalChecks::default(),
@@ -175,8 +177,7 @@ impl Blobs {
     /// `NoRoom`, `Io`.
     pub async fn upload(&self, uploader: Uploader, blob: Blob) -> Result<Upload, BlobError> {
         // The log must not be the one that finds the disk full.
-        let vitals = self.consensus.vitals();
-        if vitals.short.is_some() || vitals.disk.is_some_and(|disk| disk.free / 4 < blob.bytes) {
+        if !self.can_store(blob.bytes) {
             return Err(BlobError::NoRoom);
         }
         Ok(Upload::begin(self.store.clone(), uploader, blob).await?)

@@ -4,15 +4,16 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 
-use super::Blobs;
+use super::{Blobs, space::headroom};
 use crate::{
-    model::{ManagerId, save::MAX_SEGMENT_BYTES},
+    consensus::Level,
+    model::{ManagerId, ReplicaId, save::MAX_SEGMENT_BYTES},
     peers::{ConnectionKind, PeerRequest, QuestionId},
 };
 
@@ -27,6 +28,14 @@ impl PeerRequest for RoomRequest {
     const ID: QuestionId = QuestionId(76);
     type Answer = u64;
 }
+
+/// One replica's files may grow by this fraction of the headroom while the disk is that full. Otherwise a program that keeps
+/// appending would use up the room for everyone's small saves.
+const GROWTH_SHARE: u64 = 32;
+
+/// The least size of each replica's files since the disk has had only its headroom left.
+#[derive(Debug, Default)]
+pub(super) struct SmallSaves(Mutex<BTreeMap<ReplicaId, u64>>);
 
 /// Disk space for the chunks that a save has yet to send.
 pub(crate) struct Reservation<'a> {
@@ -68,12 +77,28 @@ impl Blobs {
 
     /// Whether this manager has the disk space and the memory for a small save.
     pub(crate) fn accepts_saves(&self) -> bool {
+        self.can_store(MAX_SEGMENT_BYTES.into())
+    }
+
+    /// Whether a blob fits. It may take a quarter of the free space, and must leave half of the headroom to the log.
+    ///
+    /// Consensus also counts the room inside the log's files, so its own verdict would let blobs fill the disk.
+    pub(super) fn can_store(&self, bytes: u64) -> bool {
         let vitals = self.consensus.vitals();
-        // An upload may take a quarter of the free space.
-        vitals.short.is_none()
-            && vitals
-                .disk
-                .is_none_or(|disk| disk.free / 4 >= MAX_SEGMENT_BYTES.into())
+        let fits = |disk: Level| disk.free / 4 >= bytes && disk.free - bytes >= headroom(disk) / 2;
+        vitals.short.is_none() && vitals.disk.is_none_or(fits)
+    }
+
+    /// Whether a small save, after which a replica's files have this size, may use the headroom.
+    pub(crate) fn admits_small_save(&self, replica: ReplicaId, size: u64) -> bool {
+        let mut sizes = self.small_saves.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(disk) = self.consensus.vitals().disk.filter(|_| !self.has_disk_space(0)) else {
+            sizes.clear();
+            return true;
+        };
+        let least = sizes.entry(replica).or_insert(size);
+        *least = size.min(*least);
+        size - *least <= headroom(disk) / GROWTH_SHARE
     }
 
     /// Reserves `bytes` on this manager's disk, or returns how many it lacks.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::{Blobs, store::blocking};
 use crate::{
     command::{BundleCommand, Command, Principal, SaveCommand},
+    consensus::Level,
     state::{Limit, State},
     telemetry::LIMIT_USAGE,
 };
@@ -24,6 +25,10 @@ const HEADROOM: u64 = 128 << 20;
 const HISTORY_MARGIN: u64 = 256 << 20;
 const HISTORY_STEP: u64 = 64 << 20;
 
+pub(super) fn headroom(disk: Level) -> u64 {
+    HEADROOM.min(disk.size / 4)
+}
+
 impl Blobs {
     /// Whether this manager's disk can take `bytes` from a client, and still has room for other writes and two snapshots.
     pub fn has_disk_space(&self, bytes: u64) -> bool {
@@ -35,9 +40,7 @@ impl Blobs {
         let needed = bytes.saturating_add(2 * self.consensus.state().bytes());
         let disk = self.consensus.vitals().disk;
         disk.map_or(0, |disk| {
-            needed
-                .saturating_add(HEADROOM.min(disk.size / 4))
-                .saturating_sub(disk.free)
+            needed.saturating_add(headroom(disk)).saturating_sub(disk.free)
         })
     }
 

@@ -101,20 +101,27 @@ class SmallDisks(SaveTest):
 
         def append() -> int | None:
             try:
-                return self.client.api("POST", f"agents/{self.agent}/proxy/")
+                answer = self.client.api("POST", f"agents/{self.agent}/proxy/")
             except QuorateError:
                 return None
+            # A withheld response is replaced by a problem.
+            return answer if isinstance(answer, int) else None
 
         def saved_count() -> int:
             return (self.download() / "data").stat().st_size // 20_000
 
         self.until("it responds", append)
+        self.cluster.deploy("neighbour", command="sleep", args=["infinity"], checkpoint={"directory": True})
+        self.addCleanup(self.cluster.cli, "agent", "rm", "neighbour", "--yes", "--wait")
         for manager in (1, 2, 3):
             self.fill(manager, 44 * MIB)
         acknowledged = list(itertools.takewhile(bool, (append() for _ in range(3000))))
         self.assertLess(len(acknowledged), 3000)
         self.assertGreater(min(shutil.disk_usage(self.disk(manager)).free for manager in (1, 2, 3)), 8 * MIB)
         self.assertGreaterEqual(saved_count(), max(acknowledged, default=1))
+        self.assertIn("do not fit on the managers' disks", self.until("the status has the cause", lambda: self.replica().get("save_failure")))
+        self.cluster.cli("agent", "exec", "neighbour", "--", "sh", "-c", 'echo >"$QUORATE_STATE_DIR/small"')
+        self.until("the neighbour saves", lambda: "small" in self.cluster.cli("agent", "files", "neighbour"))
         for manager in (1, 2, 3):
             os.truncate(self.disk(manager) / "filler", 0)
         self.assertEqual(self.until("it responds again", append), saved_count())

@@ -15,7 +15,7 @@ use tokio::{
 
 use super::{
     calls::{CallResult, SILENT, failed, read_argument, refused, replica_of, say},
-    directory,
+    directory, room,
     saves::opened,
 };
 use crate::{
@@ -268,6 +268,7 @@ async fn commit_batched(
     memory: OwnedSemaphorePermit,
 ) -> CallResult<SaveOutcome> {
     let bytes = segment.len() as u32;
+    let _reservation = room::reserve_small(core, save, bytes).await?;
     let submitted = core.saves.submit(save.clone(), segment, memory).await;
     let committed = submitted.map_err(|why| CallResponse::Failed(sanitize(&why, 400)))?;
     await_outcome(core, committed, save, bytes).await

@@ -7,7 +7,7 @@ use rand::seq::IteratorRandom;
 use super::calls::{CallResult, failed};
 use crate::{
     blobs::Reservation,
-    command::{Principal, SaveCommand},
+    command::{NewSave, Principal, SaveCommand},
     model::{CallResponse, ContainerId, PlacementId, text::byte_size},
     session::Core,
     task::run_blocking,
@@ -87,6 +87,26 @@ pub(super) async fn reserve(
     Err(CallResponse::Quota(
         "the managers are deleting earlier saves to make room for it".into(),
     ))
+}
+
+/// Treats a small save as a large one if its replica has used up its share of the disk's headroom.
+///
+/// # Errors
+/// As [`reserve`].
+pub(super) async fn reserve_small<'a>(
+    core: &'a Core,
+    save: &NewSave,
+    bytes: u32,
+) -> Result<Option<Reservation<'a>>, CallResponse> {
+    if core.blobs.admits_small_save(save.replica, save.link.save.bytes) {
+        return Ok(None);
+    }
+    let placement = core.consensus.objects().placement(save.writer.placement).cloned();
+    match placement {
+        Some(placement) => reserve(core, placement.container, bytes.into()).await.map(Some),
+        // Apply rejects it.
+        None => Ok(None),
+    }
 }
 
 /// Adds who holds the room to the result of a save that does not fit.
