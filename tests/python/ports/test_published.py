@@ -4,6 +4,7 @@ The agents save by themselves only once an hour, so a write that is in a save go
 """
 
 import socket
+import subprocess
 from contextlib import suppress
 
 from harness import PATIENCE, PROGRAM, capture, until
@@ -18,6 +19,15 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), float(sys.argv[3]
     connection.sendall(b"entry\\n")
     print(connection.makefile().readline())
 """
+WRITE_TWICE = """
+import socket, sys
+with socket.create_connection((sys.argv[1], int(sys.argv[2])), 5) as connection:
+    for _ in range(2):
+        connection.sendall(b"entry\\n")
+        print(connection.makefile().readline().strip())
+        sys.stdin.readline()
+"""
+CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2])), float(sys.argv[3]))"
 
 
 def write(caller: Caller, host: str, port: int = DIARY, patience: float = PATIENCE / 4) -> list[str]:
@@ -84,6 +94,31 @@ class Held(ProbeTest):
             until("the port is redirected", lambda: str(DIARY) in self.relays())
             for host, seen in ((self.box.ipv4, address(1)), (self.box.ipv6, "2001:db8::1")):
                 self.assertEqual(self.assert_held(OTHER_HOST, host), seen)
+
+    def test_a_connection_from_while_the_table_was_missing_is_reset(self) -> None:
+        # With another table, the kernel keeps tracking the connection, and so does not take it for a new one.
+        self.box.sh("nft 'table inet own { chain in { type filter hook input priority 0; ct state established accept; }; }'")
+        self.addCleanup(self.box.sh, "nft delete table inet own")
+        self.box.kill_runner()
+        self.box.sh("nft delete table inet quorate")
+        line = [*OTHER_HOST, PYTHON, "-uc", WRITE_TWICE, self.box.ipv4, str(DIARY)]
+        with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as client:
+            try:
+                self.assertTrue(client.stdout.readline().strip())
+            finally:
+                self.box.start_runner()
+            until("the port is redirected", lambda: str(DIARY) in self.relays())
+            self.assertEqual(client.communicate("\n")[0].strip(), "")
+
+    def test_a_named_user_is_closed_while_another_program_has_the_port_on_another_address(self) -> None:
+        hold = "import socket, time; listener = socket.create_server(('127.0.0.1', 8005)); time.sleep(600)"
+        self.box.spawn("neighbour", PYTHON, "-c", hold)
+        until("it listens", lambda: "8005" in self.box.sh("ss -ltn"))
+        serve = f"import socket, time; listener = socket.create_server(('{self.box.ipv4}', 8005)); time.sleep(600)"
+        flags = ["--user=2346", "--state-dir", "--set=ports=[8005]", "--set=publish=[8005]", "--allow-public"]
+        self.lan.deploy("second", *flags, "--", PYTHON, "-c", serve)
+        until("the reason names the port", lambda: "port 8005 is closed" in self.lan.replica("second")["reason"])
+        self.assertNotEqual(capture([*OTHER_HOST, PYTHON, "-c", CONNECT, self.box.ipv4, 8005, SILENCE]).returncode, 0)
 
     def relays(self) -> str:
         return capture([*self.box.enter, "nft", "list", "map", "inet", "quorate", "relays"]).stdout

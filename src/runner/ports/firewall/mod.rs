@@ -62,7 +62,7 @@ pub(crate) struct ReplicaRules {
     published: Vec<u16>,
     /// Those that are closed, because their callers go through the relay.
     relayed: Vec<u16>,
-    /// Those of `ports` on which another program was listening when the process started.
+    /// Those of `ports` on which another program of its user was listening when the process started.
     taken: Vec<u16>,
 }
 
@@ -184,9 +184,13 @@ impl Firewall {
             }
             return Ok(None);
         };
-        let is_earlier = |socket: &sockets::Socket| ownership.earlier.contains(&socket.inode);
+        // The rules name the user, so they cannot affect the listener of another one.
+        let is_earlier = |one: &sockets::Socket| one.user == user && ownership.earlier.contains(&one.inode);
         let is_taken = |port: &u16| sockets::listeners(*port).iter().any(is_earlier);
-        let is_relayed = self.can_relay && spec.holds_published_ports();
+        // A taken port of a shared user stays open, so its callers would bypass the relay.
+        let is_relayed = self.can_relay
+            && spec.holds_published_ports()
+            && (has_own_user || !spec.published().iter().any(is_taken));
         let (relayed, published) = spec.published().iter().copied().partition(|_| is_relayed);
         let rules = Arc::new(ReplicaRules {
             sender: Sender::of(user)?,

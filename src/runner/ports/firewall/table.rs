@@ -1,8 +1,8 @@
 //! The nftables table `inet quorate`. Its rules never change, and all runners of a network namespace share it.
 //!
 //! The kernel knows the user of a socket only for packets that leave it. So a connection is judged by its SYN-ACK, which has the
-//! listener's user. A hash of the caller's user travels in the connection's mark. No later packet is judged, so connections that are older
-//! than the table are not affected.
+//! listener's user. A hash of the caller's user travels in the connection's mark. Except on a relayed port, no later packet is judged, so
+//! connections that are older than the table are not affected.
 //!
 //! An element can outlive its runner, and must not harm the machine's own services then. Those without a timeout name only users
 //! that are reserved for agents. The sets that name a port without a user expire within seconds.
@@ -179,7 +179,7 @@ fn install_with(has_redirects: bool) -> io::Result<()> {
         vec![tcp(), Step::In(&CLOSED, vec![USER]), Step::Reset],
         vec![tcp(), Step::In(&DECLARED, vec![USER, SOURCE_PORT]), Step::Reset],
     ];
-    let output = vec![
+    let mut output = vec![
         vec![
             ipv4(),
             Step::Is(ADDRESS, COMMAND_NETWORK.into()),
@@ -215,6 +215,9 @@ fn install_with(has_redirects: bool) -> io::Result<()> {
     if has_redirects {
         commands.extend(Command::FOR_REDIRECTS.map(command));
         answer.insert(0, redirects::refuse_impostor());
+        // A connection that began while the table was missing has bypassed the relay, so all packets of a relayed port are judged.
+        let is_relayed = Step::In(&OWNERS, vec![USER, SOURCE_PORT]);
+        output.push(vec![tcp(), is_relayed, Step::Jump(c"answer")]);
         sets.extend([&RELAYS, &RELAY_PORTS, &OWNERS]);
         chains.extend(redirects::chains());
     }
