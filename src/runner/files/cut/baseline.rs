@@ -66,7 +66,7 @@ impl Findings {
 
 /// A cut, and what must be checked to know that the directory has not changed since.
 #[derive(Clone)]
-pub(super) struct Baseline {
+pub(in crate::files) struct Baseline {
     began: Tick,
     /// The cut has all events that were read before this.
     taken: Instant,
@@ -117,6 +117,8 @@ impl Lookout {
     }
 
     /// Whether an event shows a change that output has to wait for, other than a write to `except`.
+    ///
+    /// With `except`, writes to logs count too, because the save of that file must have those that came before it.
     fn has_change(
         &self,
         recent: &Recent,
@@ -127,8 +129,8 @@ impl Lookout {
         let is_change = |(name, activity): (&Name, &Activity)| {
             let is_replaced = activity.is_replaced_since(since);
             let is_harmless = |path: PathBuf| {
-                self.scope.ignores(&path)
-                    || !is_replaced && (except == Some(&path) || self.scope.is_log(&path))
+                let is_exempt = || except.map_or_else(|| self.scope.is_log(&path), |one| one == path);
+                self.scope.ignores(&path) || !is_replaced && is_exempt()
             };
             (is_replaced || activity.is_written_since(since))
                 && !path_of(directories, name).is_some_and(is_harmless)
@@ -252,13 +254,13 @@ impl Tracker {
     }
 
     /// The baseline of the latest save, unless the processes are due for an inspection.
-    pub(super) fn recent_baseline(&self) -> Option<Arc<Baseline>> {
+    pub(in crate::files) fn recent_baseline(&self) -> Option<Arc<Baseline>> {
         let saved = lock(&self.lookout.saved).clone();
         saved.filter(|baseline| baseline.began.at.elapsed() < INSPECT_EVERY)
     }
 
     /// The baseline after `wal` was read following the last drain, if nothing else has changed since `previous`.
-    pub(super) fn extend_baseline(&self, previous: &Baseline, wal: &Path) -> Option<Arc<Baseline>> {
+    pub(in crate::files) fn extend_baseline(&self, previous: &Baseline, wal: &Path) -> Option<Arc<Baseline>> {
         let look = |recent: &mut Recent| self.lookout.opened(recent, previous, Some(wal)).zip(recent.taken);
         let (opened, taken) = self.lookout.observer.with_recent(look)??;
         let is_alone = self.lookout.are_untouched(previous, &opened) || planted!(FilesBehindWal);

@@ -1,7 +1,7 @@
 //! Remembers which of the files that the default `*.log` matches are really logs.
 //!
 //! The name is only a guess, so such a file is data until an inspection of the processes has followed a write to it. It stays data for
-//! good once an inspection finds it mapped, or open for both reading and writing.
+//! good once an inspection finds it mapped, or open for both reading and writing, or once a save finds it overwritten.
 
 use std::{
     collections::HashMap,

@@ -166,6 +166,50 @@ fn a_file_that_is_only_named_like_a_log_holds_output() {
 }
 
 #[test]
+fn a_log_that_is_opened_for_each_write_holds_output_once_it_is_overwritten() {
+    for (mode, is_data) in [("a", false), ("w", true), ("r+", true)] {
+        let (mut replica, mut program) = with_mapper();
+        fs::write(replica.path("orders.log"), "[]").unwrap();
+        replica.save();
+        replica.chain = Chain::default();
+        track_with_logs(&mut replica, json!(null));
+        assert!(settle(&mut replica));
+        replica.tracker.logs_due = Instant::now() + Duration::from_secs(3600);
+        program.ask(&format!("open('orders.log', '{mode}').write('[1]')"));
+        // The write joins the save of another file.
+        program.ask("open('data', 'r+').write('a')");
+        assert!(settle(&mut replica));
+        program.ask(&format!("open('orders.log', '{mode}').write('[1, 2]')"));
+        assert_eq!(replica.is_saved(), !is_data, "{mode}");
+    }
+}
+
+#[test]
+fn a_commit_is_not_cut_alone_if_a_log_was_written_before_it_was_read() {
+    let mut replica = Replica::new();
+    track_with_logs(&mut replica, json!({"keep": false, "logs": ["*.log"]}));
+    let append = |replica: &Replica, name| {
+        let file = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(replica.path(name));
+        file.unwrap().write_all(b"x").unwrap();
+    };
+    append(&replica, "access.log");
+    assert!(settle(&mut replica));
+    let previous = replica.tracker.recent_baseline().unwrap();
+    let is_alone = |replica: &Replica| {
+        replica
+            .tracker
+            .extend_baseline(&previous, "db-wal".as_ref())
+            .is_some()
+    };
+    assert!(is_alone(&replica));
+    append(&replica, "access.log");
+    assert!(!is_alone(&replica));
+}
+
+#[test]
 fn a_log_is_saved_later_and_holds_no_output() {
     let mut replica = Replica::new();
     track_with_logs(&mut replica, json!(null));

@@ -177,6 +177,14 @@ fn a_file_that_is_named_like_a_volume_is_restored() {
 }
 
 #[test]
+fn a_directory_that_is_named_like_a_volume_is_refused() {
+    let mut replica = Replica::new();
+    fs::create_dir(replica.path(".quorate-volume.upload")).unwrap();
+    let reason = replica.cut().unwrap_err();
+    assert!(reason.contains("is reserved for volumes"), "{reason}");
+}
+
+#[test]
 fn hard_links_are_named_as_a_cause_of_a_large_directory() {
     let mut replica = Replica::new();
     File::create(replica.path("0")).unwrap().set_len(1 << 30).unwrap();

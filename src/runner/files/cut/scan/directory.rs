@@ -10,6 +10,7 @@ use crate::{
     files::{
         changes::Check,
         disk::{metadata, nofollow},
+        kept::volumes::is_in_volume,
     },
     save_format::{Details, Entry},
 };
@@ -38,6 +39,10 @@ impl Scanner {
         self.caches.remove(path);
         if path.components().count() > MAX_DEPTH {
             return Err(refused(path, "is nested more than 100 directories deep"));
+        }
+        // A restore would take it for a volume that is no longer mounted, and leave it out.
+        if is_in_volume(path) && !self.scope.places().any(|(name, _)| path.starts_with(name)) {
+            return Err(refused(path, "has a name that is reserved for volumes"));
         }
         let old = self.draft.tree().get(path);
         let old_directory = old.filter(|old| matches!(old, Entry::Directory { .. }));

@@ -24,6 +24,8 @@ pub(super) struct Logs {
     is_deferring: bool,
     /// The files with a log's name that were written since the last inspection, and whose use is not known yet.
     candidates: BTreeSet<Arc<Path>>,
+    /// The files that the last inspection found open for writing.
+    open: BTreeSet<u64>,
 }
 
 impl Scanner {
@@ -41,12 +43,13 @@ impl Scanner {
     pub(crate) fn classify_logs(&mut self, usage: &Usage) {
         let scope = self.scope.clone();
         let Some(uses) = &scope.log_uses else { return };
+        self.logs.open.clone_from(&usage.open);
         for path in mem::take(&mut self.logs.candidates) {
             // The file may not have been read yet, and then has no known inode.
             if let Some((FileType::RegularFile, stat)) = self.stat_of(&path) {
                 if usage.read_back.contains(&stat.st_ino) {
                     uses.set(&path, LogUse::Data);
-                } else if !usage.is_unknown {
+                } else if !usage.is_unknown && uses.get(&path).is_none() {
                     uses.set(&path, LogUse::Log);
                 }
             }
@@ -57,6 +60,17 @@ impl Scanner {
             if let Some(check) = self.logs.deferred.remove(&path) {
                 self.mark(path, check);
             }
+        }
+    }
+
+    /// Notes that earlier content of a file has changed. An inspection misses a program that opens its data only for each write.
+    ///
+    /// A real log is emptied too, as by `> app.log` or a rotation, but it then stays open.
+    pub(super) fn note_overwrite(&self, path: &Path, inode: u64) {
+        if let Some(uses) = &self.scope.log_uses
+            && !self.logs.open.contains(&inode)
+        {
+            uses.set(path, LogUse::Data);
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
         },
     },
     model::save::MAX_SAVE_BYTES,
-    save_format::{self, Details, Entry},
+    save_format::{self, BLOCK_BYTES, Details, Entry, block_id},
 };
 
 /// A file that has not changed for this long will probably stay as it is until it is sent.
@@ -173,7 +173,14 @@ impl Scanner {
             .flatten()
             .unzip();
         let changed = changed.unwrap_or(0..stamp.size);
+        let is_same_log =
+            before.is_some_and(|before| before.stamp.inode == stamp.inode) && self.scope.has_log_name(path);
+        let old_size = self.draft.tree().get(path).map_or(0, Entry::size) as usize;
+        let (whole, tail, mut keeps_tail) = (old_size / BLOCK_BYTES, old_size % BLOCK_BYTES, true);
         let add = |block: &[u8], position| {
+            if is_same_log && position == whole && tail > 0 {
+                keeps_tail = block.get(..tail).map(block_id).as_ref() == old.get(whole);
+            }
             let origin = Origin {
                 file: &file,
                 file_bytes: stamp.size,
@@ -187,6 +194,9 @@ impl Scanner {
             }
         };
         let (blocks, size) = reread_blocks(&file, &stat, &old, changed.clone(), add).map_err(failed(path))?;
+        if is_same_log && !(size as usize >= old_size && keeps_tail && blocks.starts_with(&old[..whole])) {
+            self.note_overwrite(path, stamp.inode);
+        }
         let bytes_read = changed.end.min(size).saturating_sub(changed.start);
         self.bytes_read += bytes_read;
         if changed.start > 0 {
