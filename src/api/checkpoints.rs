@@ -37,8 +37,8 @@ use crate::{
     state,
 };
 
-/// How long a list waits for digests. Clients try another manager after 5 s.
-const DIGESTS_WITHIN: Duration = Duration::from_secs(4);
+/// How long a list waits for digests. A client with several endpoints gives a manager only 3 s.
+const DIGESTS_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes!(routes: list, get, put, delete)
@@ -47,7 +47,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 /// List an agent's checkpoints
 ///
 /// Covers all replicas, oldest first. To list the `sha256` of a state directory, the manager has to read all of its files. It spends
-/// up to 4 s on that, newest first, and leaves the others empty; a repeated request continues.
+/// up to 2 s on that, newest first, and leaves the others empty; a repeated request continues.
 #[utoipa::path(get, path = "/api/v1/agents/{name}/checkpoints", tag = "checkpoints",
     operation_id = "checkpoints.list",
     params(("name" = Name, Path, description = "name or id"), Fresh, Paged, WithDigests, OnlyReplica),

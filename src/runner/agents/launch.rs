@@ -29,8 +29,8 @@ use crate::{
     },
 };
 
-/// Between two looks at how much output was dropped.
-const COUNT: Duration = Duration::from_secs(1);
+/// The time between two counts of the dropped output. Each wakes a thread, which adds up with many idle replicas.
+const COUNT: Duration = Duration::from_secs(15);
 
 impl ProcessEnd {
     pub(crate) fn not_started(words: String) -> Self {

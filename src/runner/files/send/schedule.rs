@@ -28,6 +28,11 @@ use crate::{
 /// The interval between checks for changes, and so between the saves of a program that keeps writing.
 const TICK: Duration = Duration::from_millis(500);
 
+/// With `sync`, checks become this rare once so many in a row have found nothing, so that idle replicas cost little. An event or held
+/// output still starts a save at once, and only a write through a mapping has to wait for a check.
+const IDLE_TICK: Duration = Duration::from_secs(5);
+const IDLE_AFTER: u32 = 6;
+
 /// The delay from the first write after a quiet tick to its save. The rest of a transaction usually fits in, which spares a pause.
 const SETTLE: Duration = Duration::from_millis(10);
 
@@ -64,6 +69,7 @@ impl Schedule {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retry = Retry::new(order.spec.is_sync());
         let (mut saved, mut was_quiet, barrier) = (Instant::now(), false, self.status.barrier());
+        let mut idle_ticks = 0;
         loop {
             let began = tokio::select! {
                 tick = ticks.tick() => tick,
@@ -76,7 +82,20 @@ impl Schedule {
             let pass = barrier.begin_pass();
             was_quiet = self.saver.lock().await.unsaved_since().is_none();
             let since_last = began.saturating_duration_since(saved);
-            if !self.is_save_due(&order, &shims, since_last).await && !pass.must_catch_up {
+            let is_due = self.is_save_due(&order, &shims, since_last).await || pass.must_catch_up;
+            let was_idle = idle_ticks == IDLE_AFTER;
+            let is_idle = !is_due && was_quiet && order.spec.is_sync();
+            idle_ticks = if is_idle {
+                IDLE_AFTER.min(idle_ticks + 1)
+            } else {
+                0
+            };
+            if idle_ticks == IDLE_AFTER {
+                ticks.reset_after(IDLE_TICK);
+            } else if was_idle {
+                ticks.reset();
+            }
+            if !is_due {
                 continue;
             }
             let mut saving = pin!(self.save(&order, Some(&shims)));
