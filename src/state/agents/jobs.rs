@@ -119,11 +119,21 @@ impl State {
             && report.details.last_exit == Some(0)
     }
 
+    /// Whether a placement that is about to be stored is that of a job which has exited with 0, and has no result yet.
+    pub(super) fn has_exited_unsaved(&self, next: &Placement) -> bool {
+        let is_same_run = |known: &&Arc<Placement>| known.epoch == next.epoch;
+        let known = self.placements.get(&next.id).filter(is_same_run);
+        known.is_some_and(|known| known.details.last_exit == Some(0))
+            && !next.is_terminal()
+            && next.state != AgentState::Running
+            && self.spec_of(next).is_some_and(|spec| spec.is_job())
+    }
+
     /// Keeps a job from starting again after its active placement has ended without a result, if that would be wrong.
     pub(super) fn settle_interrupted_job(&mut self, ended: &Placement) {
         let id = ended.replica;
         let was_saving = self.is_v5()
-            && ended.state == AgentState::Stopping
+            && !ended.is_terminal()
             && ended.details.last_exit == Some(0)
             && self
                 .attempted(id)

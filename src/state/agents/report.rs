@@ -99,6 +99,9 @@ impl State {
         seen.restarts = report.restarts;
         if stopping {
             seen.state = AgentState::Stopping;
+            if self.is_v5() && report.state == AgentState::Stopping && report.details.last_exit == Some(0) {
+                seen.details.last_exit = Some(0);
+            }
         } else {
             seen.state = report.state;
             seen.reason = bounded(&report.reason);
@@ -110,9 +113,12 @@ impl State {
     }
 
     /// Before cluster version 5 the details are not stored, so a placement has those that a snapshot would restore.
+    /// From then on, a job's success stays in them until its result is known.
     pub(super) fn keep_storable(&self, placement: &mut Placement) {
         if !self.is_v5() {
             placement.details = sentences::read(placement.state, &placement.reason);
+        } else if self.has_exited_unsaved(placement) {
+            placement.details.last_exit = Some(0);
         }
     }
 

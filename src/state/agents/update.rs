@@ -166,7 +166,11 @@ impl State {
                 let mut spec = known.spec.clone();
                 Arc::make_mut(&mut spec).unpublish();
                 self.set_spec(&known, spec);
-                self.change_agent(known.id, |agent| agent.rollout = None);
+                // A rollout goes on for the replicas that publish nothing yet. A revert must not publish a port again.
+                let from = known.rollout.as_ref().and_then(|one| known.spec_of(one.from));
+                if from.is_none_or(|spec| spec.publishes_ports()) {
+                    self.change_agent(known.id, |agent| agent.rollout = None);
+                }
             }
             // An earlier generation may still run. A replica that has ended has no process, and stopping it would run it again.
             let open = self.placements_of(known.id).filter(|one| {

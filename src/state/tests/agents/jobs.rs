@@ -371,6 +371,24 @@ fn a_job_that_is_lost_during_its_last_save_does_not_run_again() {
 }
 
 #[test]
+fn a_pause_does_not_make_the_managers_forget_that_a_lost_job_had_exited() {
+    for is_paused_first in [true, false] {
+        let mut bench = running(json!({})).at_version(5);
+        let report = unsaved(&bench, AgentState::Stopping);
+        if !is_paused_first {
+            bench.say(1, 1, report.clone()).unwrap();
+        }
+        bench.desire(1, Desired::Paused).unwrap();
+        if is_paused_first {
+            bench.say(1, 1, report).unwrap();
+        }
+        lose(&mut bench);
+        let replica = bench.state.agent(AgentId(1)).unwrap().replica(1).unwrap();
+        assert!(replica.outcome_unknown, "{is_paused_first}");
+    }
+}
+
+#[test]
 fn a_pause_during_a_failing_last_save_does_not_repeat_the_job() {
     let mut bench = running(json!({})).at_version(5);
     let report = unsaved(&bench, AgentState::Failed);

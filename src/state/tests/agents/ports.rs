@@ -99,6 +99,18 @@ fn a_withdrawn_grant_closes_the_published_ports() {
 }
 
 #[test]
+fn a_withdrawn_grant_leaves_no_replica_of_a_rollout_behind() {
+    let mut bench = StateFixture::with_room(1).at_version(5);
+    bench.apply(granting(&["publish"])).unwrap();
+    bench.running_in(&[1; 3], 1, 0, json!({"publish": []}));
+    let publishing = json!({"replicas": 3, "ports": [80], "publish": [80]});
+    bench.apply(updating(1, "a1", publishing)).unwrap();
+    bench.apply(granting(&[])).unwrap();
+    let rollout = bench.state.agent(AgentId(1)).unwrap().rollout.as_ref();
+    assert!(rollout.is_some_and(|one| one.state.is_under_way()));
+}
+
+#[test]
 fn a_rollback_to_a_spec_without_publish_keeps_what_both_have_open() {
     let mut bench = StateFixture::new();
     bench.apply_each([
