@@ -180,6 +180,14 @@ fn validate(
             return Err(invalid(format!("`{key}` is not a cluster setting")));
         }
     }
+    // An older manager would reject all changes while it finds such a key stored.
+    let is_new = |key: &&String| key.starts_with("discovery.") || key.starts_with("rebalance.");
+    if let Some(key) = asked.set.keys().find(is_new).filter(|_| !state.is_v5()) {
+        let key: String = key.chars().take(120).collect();
+        return Err(invalid(format!(
+            "`{key}` is a cluster setting only after `quorate cluster finalize`; until then, set it in each manager's configuration"
+        )));
+    }
     let mut result = asked.set.clone();
     let kept = stored
         .iter()

@@ -120,9 +120,14 @@ impl InspectionSettings {
     async fn look(&self, interpreters: &mut Interpreters) -> Option<HostInfo> {
         let (root, dir) = (self.root.clone(), self.dir.clone());
         let state = self.state.clone();
-        let read = run_blocking(move || HostInfo {
-            set_aside: state.set_aside_path().map(|path| path.display().to_string()),
-            ..read(&root, &dir)
+        let read = run_blocking(move || {
+            let host = read(&root, &dir);
+            HostInfo {
+                set_aside: state.set_aside_path().map(|path| path.display().to_string()),
+                // The cache gives way to a restore, so it must not keep a replica from being placed here.
+                disk_free_bytes: host.disk_bytes.min(host.disk_free_bytes + state.cached_bytes()),
+                ..host
+            }
         });
         let read = read.await.ok()?;
         let confinement = self.separation.of_look();

@@ -48,6 +48,9 @@ impl State {
             (replica.moves, replica.move_at) = (replica.moves.saturating_add(1), now.after(delay));
             seen.reason += &reasons.rescheduling_suffix(delay.as_secs());
         });
+        if seen.state == AgentState::CrashLoop || seen.state == AgentState::Failed {
+            self.avoid_after_crash(known);
+        }
         self.replace_placement(known, seen);
         self.close_run(known.replica.agent);
     }

@@ -23,6 +23,10 @@ impl State {
         let migration = self
             .last_migration(replica)
             .filter(|one| one.source == placement.id);
+        // The rollback of a failed move waits for this process, and the replica has no other that works.
+        if migration.is_some_and(|one| one.rolls_back && one.failure.is_some()) {
+            return 0;
+        }
         // A placement that is neither moved nor replaced was surplus when its stop began. A rollback makes a replaced one current again.
         let is_rolling = agent.rollout.as_ref().is_some_and(|one| !one.state.is_complete());
         let is_surplus = migration.map_or(!is_rolling && !agent.is_outdated(placement), |one| {

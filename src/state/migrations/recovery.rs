@@ -60,6 +60,18 @@ impl State {
         }
     }
 
+    /// Records that a process keeps crashing where a move has put it. That may begin after the move has succeeded, and the next
+    /// repair or rebalance would otherwise bring it back.
+    pub(crate) fn avoid_after_crash(&mut self, crashed: &Placement) {
+        let was_moved = self.last_migration(crashed.replica).is_some_and(|last| {
+            last.target == crashed.id
+                && matches!(last.cause, MigrationCause::Repair | MigrationCause::AutoRebalance)
+        });
+        if self.is_v5() && was_moved {
+            self.avoid(crashed.replica, crashed.container);
+        }
+    }
+
     fn avoid(&mut self, replica: ReplicaId, container: ContainerId) {
         let at = self.now;
         self.change_replica(replica, |replica| {

@@ -12,7 +12,7 @@ import builds
 import features
 import objects
 from cluster import MANAGERS, RUNNERS, Cluster, temporary_cluster
-from harness import HERE, Features, progress, require, until
+from harness import HERE, Failure, Features, progress, require, until
 from load import Load
 
 # The cluster version of the release. New managers raise an earlier one to it by themselves.
@@ -165,6 +165,13 @@ class Upgrade:
         spoken = until("the managers speak one version", self._spoken_version)
         require(spoken == NEW_VERSION, f"the managers speak version {spoken}, but features.FEATURES ends at {NEW_VERSION}")
         require(self.cluster.version() == RELEASED_VERSION, "the cluster version has changed before `cluster finalize`")
+        # A released manager would reject every other change of the settings while it finds this one stored.
+        try:
+            self.cluster.cli(new, "cluster", "settings", "rebalance.every=1m")
+        except Failure as failure:
+            require("cluster finalize" in str(failure), f"a new setting is refused for another reason: {failure}")
+        else:
+            raise Failure("a setting that the release does not know was stored before `cluster finalize`")
         answer = json.loads(until("the cluster is finalized", lambda: self.cluster.cli(new, "cluster", "finalize", "-o", "json")))
         require(answer["version"] == spoken, f"the cluster has version {answer['version']}, but its managers speak {spoken}")
         progress(f"  the cluster version was {answer['before']}, and is {answer['version']}")

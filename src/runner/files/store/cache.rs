@@ -84,6 +84,11 @@ impl StateStore {
         all
     }
 
+    /// The size of all cached directories.
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        self.cached().iter().map(Cached::bytes).sum()
+    }
+
     /// Deletes the oldest directories until the cache is within its bounds, and `needed` more bytes fit. Returns whether it
     /// deleted any.
     pub(crate) fn trim(&self, needed: u64) -> bool {
@@ -199,6 +204,7 @@ mod tests {
             leave(2, true, true),
             leave(3, false, false),
         ];
+        assert_eq!(store.cached_bytes(), 1);
         assert!(!store.trim(0));
         assert_eq!(all.each_ref().map(|entry| entry.exists()), [true; 3]);
         assert!(store.trim(u64::MAX));

@@ -303,6 +303,9 @@ impl<'a> Rebalancer<'a> {
             "it is placed by its `affinity` or `strategy`, and not by load"
         } else if self.mode == Mode::Automatic && !moves_by_itself(spec) {
             "it is exclusive, and moves only on request"
+        } else if !self.state.is_v5() && !moves_by_itself(spec) {
+            // An older leader starts its periodic rebalances with the same command as an operator.
+            "it is exclusive, and moves only after `quorate cluster finalize`"
         } else {
             return None;
         })

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::tests::planned;
 use crate::{
-    command::{AgentCommand, Command, MigrationCommand},
+    command::{AgentCommand, Command, MigrationCommand, Move},
     fixture::{StateFixture, replica},
     model::{
-        AgentId, AgentState, ContainerState, DrainState,
+        AgentId, AgentState, ContainerId, ContainerState, DrainState,
         MigrationCause::{self, AutoRebalance, Drain, Failover, Operator, Repair, Rollback},
         MigrationStep::{self, Done, Failed},
         ReplicaId,
@@ -347,5 +347,90 @@ fn a_container_that_flaps_causes_a_bounded_number_of_moves() {
             settle(&mut bench, None);
         }
         assert_eq!(history(&bench).len(), moves, "{minutes} minutes");
+    }
+}
+
+#[test]
+fn a_container_that_returns_under_a_new_name_waits_too() {
+    let mut bench = with_disks(&[100, 100]);
+    bench.running_in(&[1, 2], 1, 100, json!({"spread": "container"}));
+    bench.judge(2, ContainerState::Lost, true).unwrap();
+    settle(&mut bench, None);
+    bench.ready_with(3, "", 1_000);
+    bench.describe(3, "m3", 100);
+    assert_eq!(repairs(&bench.state), []);
+    bench.pass(300);
+    assert_eq!(repairs(&bench.state).len(), 1);
+}
+
+#[test]
+fn a_replica_is_not_brought_back_to_where_it_crashed_after_its_move_had_succeeded() {
+    let mut bench = with_disks(&[100, 100]);
+    bench.running_in(&[1, 1], 1, 100, json!({"spread": "container"}));
+    settle(&mut bench, None);
+    assert_eq!(history(&bench), [(Repair, Done, 2)]);
+    let moved = bench.state.migrations(None).next().unwrap().replica;
+    let placement = bench.state.active(moved).unwrap();
+    let mut crash = bench.seen(1, AgentState::CrashLoop);
+    (crash.placement, crash.replica, crash.epoch) = (placement.id, moved, placement.epoch);
+    crash.number = placement.reported + 1;
+    bench.say(2, 1, crash).unwrap();
+    for _ in 0..2 {
+        settle(&mut bench, None);
+        bench.pass(3600);
+    }
+    assert_eq!((homes(&bench, 1), history(&bench).len()), (vec![1, 1], 1));
+}
+
+#[test]
+fn the_rollback_of_a_rebalance_does_not_wait_for_the_old_process_to_drain() {
+    let mut bench = with_disks(&[100, 100]);
+    let fields = json!({"on_disconnect": "at_least_once", "ports": [80]});
+    bench.running_in(&[1], 1, 100, fields);
+    let wanted = Move {
+        replica: replica(1),
+        from: ContainerId(1),
+        to: ContainerId(2),
+        cause: MigrationCause::Rebalance,
+    };
+    let asked = MigrationCommand::Rebalance { max_moves: 1 };
+    bench.apply(Command::Migration(asked)).unwrap();
+    let source = bench.state.active(wanted.replica).unwrap().id;
+    bench
+        .apply(Command::Migration(MigrationCommand::Begin(wanted)))
+        .unwrap();
+    let drain_seconds =
+        |bench: &StateFixture| bench.state.drain_seconds(bench.state.placement(source).unwrap());
+    let has_failed = |bench: &StateFixture| {
+        bench
+            .state
+            .last_migration(wanted.replica)
+            .unwrap()
+            .failure
+            .is_some()
+    };
+    // Only the target reports, so the source keeps draining.
+    let is_targets = |command: &Command| matches!(command, Command::Agent(AgentCommand::Report { container, .. }) if container.0 == 2);
+    for _ in 0..3 {
+        for command in bench.owed().into_iter().filter(is_targets) {
+            bench.apply(command).unwrap();
+        }
+    }
+    assert!(drain_seconds(&bench) > 0 && !has_failed(&bench));
+    let placement = bench.state.active(wanted.replica).unwrap();
+    let mut crash = bench.seen(1, AgentState::Starting);
+    (crash.placement, crash.replica, crash.epoch) = (placement.id, wanted.replica, placement.epoch);
+    (crash.number, crash.restarts) = (placement.reported + 1, 1);
+    bench.say(2, 1, crash).unwrap();
+    assert!(has_failed(&bench));
+    assert_eq!(drain_seconds(&bench), 0);
+}
+
+#[test]
+fn no_rebalance_moves_an_exclusive_replica_before_version_5() {
+    for (version, moves) in [(4, 0), (5, 1)] {
+        let mut bench = with_disks(&[100, 100]).at_version(version);
+        bench.running_in(&[1, 1], 1, 100, json!({}));
+        assert_eq!(rebalance(&bench.state, 10).moves.len(), moves);
     }
 }

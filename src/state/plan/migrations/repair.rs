@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     drain::{plan_move, target_among},
-    survey::Survey,
+    survey::{BACK_FOR, Survey},
 };
 use crate::{
     State,
@@ -53,6 +53,9 @@ pub fn repairs(state: &State) -> Vec<MigrationCommand> {
         commands.extend(begun);
     }
     for agent in services(state).filter(|agent| state.is_v5() && asks_for_spread(agent)) {
+        if has_just_failed_over(state, agent) {
+            continue;
+        }
         let may_go = |one: &Placement| !was_just_undone(state, one.replica) && supposed.has_turn(one).is_ok();
         let spread = survey.spreading_move(&supposed, agent, may_go, |to| survey.has_settled(to));
         commands.extend(spread.and_then(|wanted| begin(&mut supposed, Move { cause, ..wanted })));
@@ -71,6 +74,13 @@ fn was_just_undone(state: &State, replica: ReplicaId) -> bool {
     state.last_migration(replica).is_some_and(|last| {
         last.step == MigrationStep::Undone && state.now().since(last.stepped_at) < AFTER_UNDO
     })
+}
+
+/// A container that fails and joins as a new one each time has no outages on its record.
+fn has_just_failed_over(state: &State, agent: &Agent) -> bool {
+    let placements = state.placements_of(agent.id);
+    let mut last = placements.filter_map(|one| state.last_migration(one.replica));
+    last.any(|one| one.cause == MigrationCause::Failover && state.now().since(one.stepped_at) < BACK_FOR)
 }
 
 fn asks_for_spread(agent: &Agent) -> bool {

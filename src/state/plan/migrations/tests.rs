@@ -245,7 +245,7 @@ fn a_requested_rebalance_moves_every_service_whose_spec_does_not_forbid_it() {
         (json!({"rebalance": true}), 1),
         (json!({"on_disconnect": "at_least_once", "rebalance": false}), 0),
     ] {
-        let mut bench = StateFixture::with_room(2);
+        let mut bench = StateFixture::with_room(2).at_version(5);
         bench.running_in(&[1, 1], 1, 100, fields);
         assert_eq!(rebalance(&bench.state, 100).moves.len(), moves);
     }
