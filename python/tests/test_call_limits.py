@@ -1,14 +1,16 @@
-"""The queues of an `AsyncAgent`'s calls, with a runner that never answers requests to `slow`."""
+"""The limits of calls: an `AsyncAgent`'s queues, with a runner that never answers requests to `slow`, and a client's repeats."""
 
 import asyncio
 import json
+import socketserver
+import threading
 import unittest
 from http.client import HTTPMessage
 from typing import Any
 
 from cluster import PATIENCE, until
 
-from quorate import AsyncAgent, Response, Unavailable
+from quorate import AsyncAgent, Client, OutcomeUnknown, Response, Unavailable
 from quorate._aio import WAITING_CALLS
 from quorate._http import Call, Transport, encode
 from quorate._local import fake_runner
@@ -25,6 +27,25 @@ class Runner(Transport):
             self.posts.append(post := json.loads(call.body))
             pause(3600 if post["to"] == "slow" else 0)
         return Response(200, HTTPMessage(), encode({"from": "quick"}))
+
+
+class Repeats(unittest.TestCase):
+    def test_a_write_through_the_proxy_is_not_repeated(self) -> None:
+        lines = []
+
+        class HangsUp(socketserver.StreamRequestHandler):
+            def handle(self) -> None:
+                lines.append(self.rfile.readline())
+
+        server = socketserver.TCPServer(("127.0.0.1", 0), HangsUp)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        client = Client(f"http://127.0.0.1:{server.server_address[1]}", token="token", patience=1)
+        self.assertRaises(OutcomeUnknown, client.api, "POST", "agents/web/proxy/orders")
+        self.assertEqual(len(lines), 1)
+        self.assertRaises(OutcomeUnknown, client.api, "POST", "agents/web/restart")
+        self.assertGreater(len(lines), 2)
 
 
 class Limits(unittest.IsolatedAsyncioTestCase):

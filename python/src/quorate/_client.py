@@ -130,10 +130,12 @@ class Client(Sender):
 
     def api(self, method: str, path: str, /, body: object = None, **query: object) -> Any:
         """Makes any call below `/api/v1/`, and gives its JSON. A body of `bytes` is sent as it is, and any other as JSON."""
+        # The proxy passes a key on to a program that may ignore it, so such a call must not be repeated.
+        repeatable = method == "GET" or path.split("/")[2:3] != ["proxy"]
         headers = {} if method == "GET" else _once()
         if body is not None and not isinstance(body, bytes):
             body, headers = encode(body), {**headers, **JSON}
-        return self._transport.call(Call(method, API + path, query, body, headers)).json()
+        return self._transport.call(Call(method, API + path, query, body, headers, repeatable=repeatable)).json()
 
     def _all(self, path: str, /, at_most: int | None = None, **query: object) -> list[Object]:
         items: list[Object] = []
