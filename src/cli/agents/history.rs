@@ -22,7 +22,7 @@ use crate::{
     },
     connection::timeouts::patiently,
     model::{AgentState, Desired, ObjectKind, text::escaped},
-    model::{SAVED_WORKDIR, save::SAVED_CODE},
+    model::{IMAGE_FILES_PREFIX, SAVED_WORKDIR, save::SAVED_CODE},
     output::{Row, age, all_pages, bytes, moment, or_dash},
     terminal::units::lifetime,
 };
@@ -221,13 +221,23 @@ const RUNNERS_ENTRIES: [&str; 5] = [
     ".quorate-files/replaced",
 ];
 
-/// The path by which the program knows an entry of a save, if that differs.
+/// The path by which the program knows an entry of a save, if that differs. A save has no mount points, so a volume has its name.
 fn shown_path(path: &str) -> Option<String> {
     let places = [
         (SAVED_CODE, "."),
         (SAVED_WORKDIR, "."),
         (".quorate-files/home", "~"),
     ];
+    let (top, inner) = path.split_at(path.find('/').unwrap_or(path.len()));
+    if let Some(volume) = top.strip_prefix(".quorate-volume.") {
+        return Some(format!("{volume}:/{}", inner.trim_start_matches('/')));
+    }
+    if let Some(dir) = top
+        .strip_prefix(IMAGE_FILES_PREFIX)
+        .filter(|dir| dir.starts_with('%'))
+    {
+        return Some(format!("{}{inner}", dir.replace('%', "/")));
+    }
     places.into_iter().find_map(|(saved, shown)| {
         let rest = path
             .strip_prefix(saved)
@@ -303,4 +313,23 @@ pub(super) async fn files(context: &Context, asked: Files) -> Result<(), CliErro
             .retain(|one| !RUNNERS_ENTRIES.contains(&one.path.as_str()));
     }
     output.rows(&all.items, &all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_has_no_internal_paths() {
+        for (saved, shown) in [
+            (".quorate-files/code/db", "./db"),
+            (".quorate-image.workdir/db", "./db"),
+            (".quorate-image.%srv%files", "/srv/files"),
+            (".quorate-image.%srv%files/50%", "/srv/files/50%"),
+            (".quorate-volume.rows", "rows:/"),
+            (".quorate-volume.rows/base/1", "rows:/base/1"),
+        ] {
+            assert_eq!(shown_path(saved).as_deref(), Some(shown));
+        }
+    }
 }

@@ -20,7 +20,9 @@ use tokio::{
 use super::StoredSave;
 use crate::{
     http::{Code, Problem},
-    model::{ReplicaId, Revision, SAVED_WORKDIR, Timestamp, error_chain, save::SavedFile},
+    model::{
+        IMAGE_FILES_PREFIX, ReplicaId, Revision, SAVED_WORKDIR, Timestamp, error_chain, save::SavedFile,
+    },
     save_format::{Catalog, Entry, Export, Tree},
     task::spawn_boxed,
 };
@@ -143,7 +145,7 @@ impl fmt::Debug for Listing {
 }
 
 impl Listing {
-    /// The entry that a user's path names: as it is, or else beside the code or in the home. An empty path is the whole save.
+    /// The entry that a user's path names: as it is, or else beside the code, in the home, in the image or in a volume. An empty path is the whole save.
     pub fn find(&self, path: &str) -> Option<PathBuf> {
         find(&self.tree, path)
     }
@@ -169,16 +171,29 @@ impl Listing {
     }
 }
 
-fn find(tree: &Tree, path: &str) -> Option<PathBuf> {
-    let parts = Path::new(path).components();
-    let path: PathBuf = parts
-        .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
-        .collect();
+fn find(tree: &Tree, given: &str) -> Option<PathBuf> {
+    let relative = |path: &str| -> PathBuf {
+        let parts = Path::new(path).components();
+        parts
+            .filter(|part| !matches!(part, Component::CurDir | Component::RootDir))
+            .collect()
+    };
+    let path = relative(given);
+    let in_volume = given
+        .split_once(":/")
+        .map(|(name, inner)| relative(&format!(".quorate-volume.{name}/{inner}")));
+    let in_image = path.ancestors().filter_map(|dir| {
+        let name = dir.to_str()?.replace('/', "%");
+        let inner = path.strip_prefix(dir).ok()?.display();
+        Some(relative(&format!("{IMAGE_FILES_PREFIX}%{name}/{inner}")))
+    });
+    let elsewhere = Vec::from_iter(in_image.chain(in_volume));
     let beside_code = Path::new(CODE_DIR).join(&path);
     let in_workdir = Path::new(SAVED_WORKDIR).join(&path);
     let in_home = Path::new(HOME_DIR).join(path.strip_prefix("~").unwrap_or(&path));
     let exists = |path: &PathBuf| path.as_os_str().is_empty() || tree.get(path).is_some();
-    [path, beside_code, in_workdir, in_home].into_iter().find(exists)
+    let nearby = [path, beside_code, in_workdir, in_home];
+    nearby.into_iter().chain(elsewhere).find(exists)
 }
 
 fn describe(path: &Path, entry: &Entry) -> SavedFile {
@@ -195,5 +210,29 @@ fn describe(path: &Path, entry: &Entry) -> SavedFile {
         modified_at: modified.map(|seconds| Timestamp(seconds.saturating_mul(1000))),
         target: matches!(entry, Entry::Link { .. })
             .then(|| String::from_utf8_lossy(entry.target()).into_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_found_by_the_path_that_a_listing_shows() {
+        for (shown, saved) in [
+            ("/srv/files", ".quorate-image.%srv%files"),
+            ("/srv/files/a/b", ".quorate-image.%srv%files/a/b"),
+            ("rows:/", ".quorate-volume.rows"),
+            ("rows:/base/1", ".quorate-volume.rows/base/1"),
+        ] {
+            let mut tree = Tree::default();
+            let entry = Entry::Directory {
+                mode: 0o700,
+                owner: (0, 0),
+                details: Default::default(),
+            };
+            tree.set(Path::new(saved).into(), Some(entry));
+            assert_eq!(find(&tree, shown), Some(saved.into()));
+        }
     }
 }

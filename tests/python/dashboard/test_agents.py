@@ -68,7 +68,7 @@ class Agents(ActionTest):
         expect(row(page, "trainer")).to_contain_text("0/1")
         page.get_by_role("button", name=re.compile("^Failed")).click()
         expect(names).to_have_text(["import"])
-        expect(row(page, "import")).to_contain_text("unknown column")
+        expect(row(page, "import")).to_contain_text("last output: unknown column")
         names.click()
         expect(page.get_by_role("heading", level=1)).to_have_text("import")
 

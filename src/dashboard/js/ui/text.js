@@ -59,7 +59,8 @@ export function labelList(labels, limit = Infinity) {
  * @param {string} text
  */
 export function reasonText(text) {
-  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", part) : part));
+  const plain = text.replaceAll("; its last words: ", "; last output: ");
+  return plain.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", part) : part));
 }
 
 /** @type {string | null} */
