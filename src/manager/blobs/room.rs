@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::Duration,
 };
 
@@ -36,6 +36,12 @@ const GROWTH_SHARE: u64 = 32;
 /// The least size of each replica's files since the disk has had only its headroom left.
 #[derive(Debug, Default)]
 pub(super) struct SmallSaves(Mutex<BTreeMap<ReplicaId, u64>>);
+
+impl SmallSaves {
+    pub(super) fn sizes(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Disk space for the chunks that a save has yet to send.
 pub(crate) struct Reservation<'a> {
@@ -91,9 +97,8 @@ impl Blobs {
 
     /// Whether a small save, after which a replica's files have this size, may use the headroom.
     pub(crate) fn admits_small_save(&self, replica: ReplicaId, size: u64) -> bool {
-        let mut sizes = self.small_saves.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sizes = self.small_saves.sizes();
         let Some(disk) = self.consensus.vitals().disk.filter(|_| !self.has_disk_space(0)) else {
-            sizes.clear();
             return true;
         };
         let least = sizes.entry(replica).or_insert(size);

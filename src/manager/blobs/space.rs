@@ -87,6 +87,9 @@ impl Blobs {
             if is_short.unwrap_or(false) || !self.has_disk_space(0) {
                 self.evict_bundles().await;
             }
+            if self.has_disk_space(0) {
+                self.small_saves.sizes().clear();
+            }
             self.trim_history().await;
             sleep(pause).await;
         }

@@ -145,7 +145,7 @@ impl fmt::Debug for Listing {
 }
 
 impl Listing {
-    /// The entry that a user's path names: as it is, or else beside the code, in the home, in the image or in a volume. An empty path is the whole save.
+    /// The entry that a user's path names: in the image or a volume, or else as it is, beside the code or in the home. An empty path is the whole save.
     pub fn find(&self, path: &str) -> Option<PathBuf> {
         find(&self.tree, path)
     }
@@ -187,13 +187,14 @@ fn find(tree: &Tree, given: &str) -> Option<PathBuf> {
         let inner = path.strip_prefix(dir).ok()?.display();
         Some(relative(&format!("{IMAGE_FILES_PREFIX}%{name}/{inner}")))
     });
-    let elsewhere = Vec::from_iter(in_image.chain(in_volume));
+    let in_image = in_image.filter(|_| given.starts_with('/'));
+    let exact = Vec::from_iter(in_image.chain(in_volume));
     let beside_code = Path::new(CODE_DIR).join(&path);
     let in_workdir = Path::new(SAVED_WORKDIR).join(&path);
     let in_home = Path::new(HOME_DIR).join(path.strip_prefix("~").unwrap_or(&path));
     let exists = |path: &PathBuf| path.as_os_str().is_empty() || tree.get(path).is_some();
     let nearby = [path, beside_code, in_workdir, in_home];
-    nearby.into_iter().chain(elsewhere).find(exists)
+    exact.into_iter().chain(nearby).find(exists)
 }
 
 fn describe(path: &Path, entry: &Entry) -> SavedFile {
@@ -231,6 +232,7 @@ mod tests {
                 owner: (0, 0),
                 details: Default::default(),
             };
+            tree.set(Path::new("srv/files").into(), Some(entry.clone()));
             tree.set(Path::new(saved).into(), Some(entry));
             assert_eq!(find(&tree, shown), Some(saved.into()));
         }

@@ -120,6 +120,24 @@ class Held(ProbeTest):
         until("the reason names the port", lambda: "port 8005 is closed" in self.lan.replica("second")["reason"])
         self.assertNotEqual(capture([*OTHER_HOST, PYTHON, "-c", CONNECT, self.box.ipv4, 8005, SILENCE]).returncode, 0)
 
+    def test_a_named_user_does_not_start_beside_its_own_program_on_that_port(self) -> None:
+        hold = "import os, socket, time; os.setuid(2347); listener = socket.create_server(('127.0.0.1', 8007)); time.sleep(600)"
+        self.box.spawn("twin", PYTHON, "-c", hold)
+        until("it listens", lambda: "8007" in self.box.sh("ss -ltn"))
+        flags = ["--user=2347", "--state-dir", "--set=ports=[8007]", "--set=publish=[8007]", "--allow-public"]
+        self.lan.deploy("third", *flags, "--", "sleep", "infinity", wait=False)
+        until("the reason names the port", lambda: "listens on its published port 8007" in self.lan.replica("third")["reason"])
+
+    def test_a_replica_calls_others_from_its_published_port(self) -> None:
+        serve = "import socket, time; listener = socket.create_server(('', 8006), reuse_port=True); time.sleep(600)"
+        self.lan.deploy("peer", "--state-dir", "--set=ports=[8006]", "--set=publish=[8006]", "--allow-public", "--", PYTHON, "-c", serve)
+        until("the port is redirected", lambda: "8006 " in self.relays())
+        with socket.create_server((address(1), 0)) as other:
+            dial = "import socket; own = socket.socket(); own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1); own.bind(('', 8006))"
+            must(*self.agent("peer"), PYTHON, "-c", f"{dial}; own.connect({other.getsockname()}); own.send(b'hello')")
+            with other.accept()[0] as connection:
+                self.assertEqual(connection.recv(5), b"hello")
+
     def relays(self) -> str:
         return capture([*self.box.enter, "nft", "list", "map", "inet", "quorate", "relays"]).stdout
 

@@ -166,7 +166,7 @@ impl Firewall {
     /// Puts the rules of a process into effect. `ports` are those that the runner knows of. Blocks.
     ///
     /// # Errors
-    /// If no socket can be opened. The process must not start then.
+    /// If no socket can be opened, or a published port could not be held. The process must not start then.
     pub(crate) fn guard(
         &self,
         spec: &AgentSpec,
@@ -187,10 +187,16 @@ impl Firewall {
         // The rules name the user, so they cannot affect the listener of another one.
         let is_earlier = |one: &sockets::Socket| one.user == user && ownership.earlier.contains(&one.inode);
         let is_taken = |port: &u16| sockets::listeners(*port).iter().any(is_earlier);
+        let is_relayed = self.can_relay && spec.holds_published_ports();
         // A taken port of a shared user stays open, so its callers would bypass the relay.
-        let is_relayed = self.can_relay
-            && spec.holds_published_ports()
-            && (has_own_user || !spec.published().iter().any(is_taken));
+        if is_relayed
+            && !has_own_user
+            && let Some(port) = spec.published().iter().find(|port| is_taken(port))
+        {
+            return Err(io::Error::other(format!(
+                "another program of its user listens on its published port {port}: use another port or user"
+            )));
+        }
         let (relayed, published) = spec.published().iter().copied().partition(|_| is_relayed);
         let rules = Arc::new(ReplicaRules {
             sender: Sender::of(user)?,

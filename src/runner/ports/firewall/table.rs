@@ -215,9 +215,14 @@ fn install_with(has_redirects: bool) -> io::Result<()> {
     if has_redirects {
         commands.extend(Command::FOR_REDIRECTS.map(command));
         answer.insert(0, redirects::refuse_impostor());
-        // A connection that began while the table was missing has bypassed the relay, so all packets of a relayed port are judged.
-        let is_relayed = Step::In(&OWNERS, vec![USER, SOURCE_PORT]);
-        output.push(vec![tcp(), is_relayed, Step::Jump(c"answer")]);
+        let is_relayed = || Step::In(&OWNERS, vec![USER, SOURCE_PORT]);
+        output.extend([
+            // Peer-to-peer programs call others from the port on which they listen.
+            vec![tcp(), handshake(SYN), is_relayed(), Step::MarkWith(USER)],
+            vec![tcp(), handshake(SYN), is_relayed(), is(USER, 0), Step::Mark(ROOT)],
+            // A connection that began while the table was missing has bypassed the relay, so all packets of such a port are judged.
+            vec![tcp(), is_relayed(), Step::Jump(c"answer")],
+        ]);
         sets.extend([&RELAYS, &RELAY_PORTS, &OWNERS]);
         chains.extend(redirects::chains());
     }

@@ -25,7 +25,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 /// It is well below the time after which the table drops a port.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) const UNHELD: &str = "connections to its published ports do not wait for saves, because its runner has no firewall that can redirect them, or another program of its user has one of those ports";
+pub(super) const UNHELD: &str = "connections to its published ports do not wait for saves, because its runner has no firewall that can redirect them";
 
 /// The published ports of one process.
 pub(super) struct Published {
