@@ -102,7 +102,9 @@ class Held(ProbeTest):
         self.box.kill_runner()
         self.box.sh("nft delete table inet quorate")
         line = [*OTHER_HOST, PYTHON, "-uc", WRITE_TWICE, self.box.ipv4, str(DIARY)]
-        with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as client:
+        with subprocess.Popen(
+            line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+        ) as client:
             try:
                 self.assertTrue(client.stdout.readline().strip())
             finally:
@@ -130,7 +132,9 @@ class Held(ProbeTest):
 
     def test_a_replica_calls_others_from_its_published_port(self) -> None:
         serve = "import socket, time; listener = socket.create_server(('', 8006), reuse_port=True); time.sleep(600)"
-        self.lan.deploy("peer", "--state-dir", "--set=ports=[8006]", "--set=publish=[8006]", "--allow-public", "--", PYTHON, "-c", serve)
+        self.lan.deploy(
+            "peer", "--state-dir", "--set=ports=[8006]", "--set=publish=[8006]", "--allow-public", "--", PYTHON, "-c", serve
+        )
         until("the port is redirected", lambda: "8006 " in self.relays())
         with socket.create_server((address(1), 0)) as other:
             dial = "import socket; own = socket.socket(); own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1); own.bind(('', 8006))"

@@ -119,7 +119,10 @@ class SmallDisks(SaveTest):
         self.assertLess(len(acknowledged), 3000)
         self.assertGreater(min(shutil.disk_usage(self.disk(manager)).free for manager in (1, 2, 3)), 8 * MIB)
         self.assertGreaterEqual(saved_count(), max(acknowledged, default=1))
-        self.assertIn("do not fit on the managers' disks", self.until("the status has the cause", lambda: self.replica().get("save_failure")))
+        self.assertIn(
+            "do not fit on the managers' disks",
+            self.until("the status has the cause", lambda: self.replica().get("save_failure")),
+        )
         self.cluster.cli("agent", "exec", "neighbour", "--", "sh", "-c", 'echo >"$QUORATE_STATE_DIR/small"')
         self.until("the neighbour saves", lambda: "small" in self.cluster.cli("agent", "files", "neighbour"))
         for manager in (1, 2, 3):
