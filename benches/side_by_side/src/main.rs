@@ -1,6 +1,6 @@
 //! Quorate and etcd, measured side by side. `quorate-bench scale` measures Quorate with thousands of runners,
 //! `quorate-bench hub` its messages beside JetStream, `quorate-bench deploy` its bundles and state directories,
-//! `quorate-bench keys` its keys, timers and sleep, `quorate-bench gateway` its gateway beside nginx, and `quorate-bench nomad` its
+//! `quorate-bench keys` its keys, timers and sleep, `quorate-bench gateway` its gateway beside other proxies, and `quorate-bench nomad` its
 //! deploys beside Nomad.
 //!
 //! Each **round** starts three members of each system on loopback, in fresh directories of the same disk. In a **turn** one
@@ -23,7 +23,7 @@
 //! | `load`, `failover` | the closed loop; leader killed → first write acknowledged by another |
 //! | `machine` | what the machine is, its disk's `fdatasync`, processor time used |
 //! | `report`, `spread` | medians over rounds, the table, the JSON file |
-//! | `figure` | figures beside their goals |
+//! | `figure`, `turns` | figures beside their goals; sides that take turns |
 //! | `scale` | another measurement: runner sessions in great number |
 //! | `hub` | another measurement: messages between agents, beside JetStream |
 //! | `deploy` | another measurement: `quorate deploy`, large bundles and state directories |
@@ -31,7 +31,7 @@
 //! | `files` | another measurement: incremental saves of state directories, beside Litestream and restic |
 //! | `sync` | another measurement: the cost of `sync`, beside dqlite, PostgreSQL and nginx, and a soak of the managers' memory |
 //! | `keys` | another measurement: keys, commits, timers and sleep |
-//! | `gateway` | another measurement: calls through the gateway, beside nginx |
+//! | `gateway` | another measurement: calls, transfers and WebSockets through the gateway, beside nginx and Traefik |
 //! | `gateway::links` | another measurement: `pgbench` through a link, beside two nginx stream proxies |
 //! | `nomad` | another measurement: deploys, the memory of tasks and failover, beside Nomad |
 //! | `outages` | another measurement: what callers see when a machine dies, during planned changes, and without a quorum |
@@ -67,6 +67,7 @@ mod round;
 mod scale;
 mod spread;
 mod sync;
+mod turns;
 mod workload;
 
 use std::process::ExitCode;
@@ -124,6 +125,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
         Some(Command::Sync(options)) => sync::run(options).await,
         Some(Command::Keys(options)) => keys::run(options).await,
         Some(Command::Gateway(options)) => gateway::run(options).await,
+        Some(Command::Origin(options)) => gateway::origin::run(options).await,
         Some(Command::Links(options)) => gateway::links::run(options).await,
         Some(Command::Nomad(options)) => nomad::run(options).await,
         Some(Command::Outages(options)) => outages::run(options).await,

@@ -35,6 +35,8 @@ pub enum Command {
     Sync(crate::sync::Options),
     Keys(keys::Options),
     Gateway(crate::gateway::Options),
+    #[command(hide = true)]
+    Origin(crate::gateway::origin::Options),
     Links(crate::gateway::links::Options),
     Nomad(crate::nomad::Options),
     Outages(crate::outages::Options),
@@ -48,13 +50,12 @@ impl Arguments {
             Some(Command::Scale(options)) => Some(options.workers),
             Some(Command::Hub(options)) => Some(options.workers),
             // A hand-over between threads would add to each call on both sides, and so narrow the ratios.
-            Some(Command::Sync(_)) => None,
+            Some(Command::Sync(_) | Command::Gateway(_) | Command::Origin(_)) => None,
             Some(
                 Command::Deploy(_)
                 | Command::Restarts(_)
                 | Command::Files(_)
                 | Command::Keys(_)
-                | Command::Gateway(_)
                 | Command::Links(_)
                 | Command::Nomad(_)
                 | Command::Outages(_)

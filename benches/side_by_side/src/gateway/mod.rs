@@ -1,44 +1,57 @@
-//! Measures calls through the gateway, beside direct calls and calls through nginx, with `wrk`.
-//!
-//! The agent is another nginx that answers from memory, so the figures show the cost of the proxies alone.
+//! Measures calls, large transfers and WebSockets through the gateway, beside nginx, Traefik and a direct connection.
 
 pub mod links;
 pub mod nginx;
+pub mod origin;
 mod stage;
+mod traefik;
+mod transfers;
+mod websocket;
 mod wrk;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
-use clap::{Args, value_parser};
+use bytes::Bytes;
+use clap::{Args, ValueEnum, value_parser};
 use serde_json::json;
 
-use self::stage::Stage;
+use self::stage::{GATEWAY, NGINX, Route, Stage, TRAEFIK};
 use crate::{
     cluster::RunDir,
     figure::{self, Figure},
     machine::Machine,
     round,
+    turns::{ratio, take_turns},
 };
 
-/// The latency and the rate of calls through the gateway, beside direct calls and nginx
+/// Calls, large transfers and WebSockets through the gateway, beside nginx and Traefik
 ///
-/// Three managers and one runner run an agent that answers with 100 bytes. In each round, every route is driven in turn over plain
-/// HTTP/1.1: with one connection for the median latency, and with 64 for the rate. Calls through the gateway carry a caller token.
+/// Three managers and one runner run an agent with default settings, which answers from memory. In each round, every route is driven
+/// in turn over plain HTTP/1.1. Calls through the gateway carry a caller token.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
+    /// The rows to measure (default: all)
+    #[arg(long, value_delimiter = ',', value_name = "ROW")]
+    only: Vec<Row>,
     /// Rounds; the table shows their medians
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// The length of each turn
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=600))]
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(1..=600))]
     seconds: u32,
+    /// The size of a download or an upload
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u16).range(1..=4000))]
+    mb: u16,
     /// The quorate binary (default: next to this program)
     #[arg(long, value_name = "BIN")]
     quorate: Option<PathBuf>,
     /// The nginx binary
     #[arg(long, value_name = "BIN", default_value = "target/nginx/bin/nginx")]
     nginx: PathBuf,
+    /// The Traefik binary
+    #[arg(long, value_name = "BIN", default_value = "target/traefik/bin/traefik")]
+    traefik: PathBuf,
     /// Where the cluster's data is kept during the run
     #[arg(long, default_value = "target/bench")]
     dir: PathBuf,
@@ -50,13 +63,21 @@ pub struct Options {
     json: Option<PathBuf>,
 }
 
-/// In the order of [`Stage::urls`].
-const ROUTES: [&str; 4] = [
-    "direct",
-    "nginx",
-    "gateway",
-    "gateway, relayed by a second manager",
-];
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Row {
+    /// The rate of calls on one connection
+    Call,
+    /// The same on 64 connections
+    Calls,
+    /// The time of a large download
+    Download,
+    /// The time of a large upload
+    Upload,
+    /// The rate of round trips on one WebSocket
+    Websocket,
+    /// The same on 64 WebSockets
+    Websockets,
+}
 
 /// Runs the measurement and prints its table.
 ///
@@ -67,38 +88,13 @@ pub async fn run(options: &Options) -> Result<()> {
     let (binary, version) = round::locate(options.quorate.as_deref()).await?;
     let dir = RunDir::of_this_run(&options.dir, "gateway", options.keep)?;
     let machine = Machine::look(dir.path())?;
-    let stage = Stage::start(&binary, &options.nginx, dir).await?;
-    let mut latencies = ROUTES.map(|route| Figure::new(format!("{route}: median latency"), "ms", None));
-    let mut rates = ROUTES.map(|route| Figure::new(format!("{route}: rate"), "/s", None));
-    let mut added =
-        [2, 3].map(|at| Figure::new(format!("{}: latency above direct", ROUTES[at]), "ms", Some(0.5)));
-    let mut shares =
-        [2, 3].map(|at| Figure::at_least(format!("{}: share of nginx's rate", ROUTES[at]), "", 0.5));
-    for round in 0..options.rounds as usize {
-        eprintln!("round {} of {}", round + 1, options.rounds);
-        for (at, url) in stage.urls.iter().enumerate() {
-            latencies[at]
-                .values
-                .push(wrk::run(url, &stage.token, 1, options.seconds).await?.median_ms);
-            rates[at]
-                .values
-                .push(wrk::run(url, &stage.token, 64, options.seconds).await?.per_second);
-        }
-        for at in 0..2 {
-            added[at]
-                .values
-                .push(latencies[at + 2].values[round] - latencies[0].values[round]);
-            shares[at]
-                .values
-                .push(rates[at + 2].values[round] / rates[1].values[round]);
+    let stage = Stage::start(&binary, options, dir).await?;
+    let mut figures = Vec::new();
+    for row in Row::value_variants() {
+        if options.only.is_empty() || options.only.contains(row) {
+            figures.extend(measure(&stage, options, *row).await?);
         }
     }
-    let figures: Vec<_> = latencies
-        .into_iter()
-        .chain(added)
-        .chain(rates)
-        .chain(shares)
-        .collect();
     println!(
         "{}",
         figure::table(&version, &machine, "median (range)", &figures)
@@ -110,4 +106,52 @@ pub async fn run(options: &Options) -> Result<()> {
         )?;
     }
     stage.end().await
+}
+
+/// One figure for each route, and the gateway's ratios to the two proxies.
+async fn measure(stage: &Stage, options: &Options, row: Row) -> Result<Vec<Figure>> {
+    let (mb, turn) = (
+        usize::from(options.mb),
+        Duration::from_secs(options.seconds.into()),
+    );
+    let (what, unit, quantity) = match row {
+        Row::Call => ("calls, 1 connection".into(), "/s", "rate"),
+        Row::Calls => ("calls, 64 connections".into(), "/s", "rate"),
+        Row::Download => (format!("download of {mb} MB"), "ms", "time"),
+        Row::Upload => (format!("upload of {mb} MB"), "ms", "time"),
+        Row::Websocket => ("round trips, 1 WebSocket".into(), "/s", "rate"),
+        Row::Websockets => ("round trips, 64 WebSockets".into(), "/s", "rate"),
+    };
+    eprintln!("{what}");
+    let body = Bytes::from(vec![b'x'; if row == Row::Upload { mb * origin::MB } else { 0 }]);
+    let token = &stage.gateways.token;
+    let side = |route: &Route| Figure::new(format!("{what}: {}", route.name), unit, None);
+    let mut sides = Vec::from_iter(stage.routes.iter().map(side));
+    take_turns(options.rounds, &mut sides, async |side| {
+        let route = &stage.routes[side];
+        match row {
+            Row::Call => wrk::rate(&route.url("http"), token, 1, options.seconds).await,
+            Row::Calls => wrk::rate(&route.url("http"), token, 64, options.seconds).await,
+            Row::Download => transfers::download(stage.site(route), mb, turn).await,
+            Row::Upload => transfers::upload(stage.site(route), &body, turn).await,
+            Row::Websocket => websocket::rate(route, token, 1, turn).await,
+            Row::Websockets => websocket::rate(route, token, 64, turn).await,
+        }
+    })
+    .await?;
+    let ratios = [NGINX, TRAEFIK].map(|peer| {
+        let name = format!(
+            "{what}: the gateway's {quantity} to {}'s",
+            stage.routes[peer].name
+        );
+        let figure = match (row, peer) {
+            (Row::Call, TRAEFIK) => Figure::at_least(name, "x", 0.7),
+            (Row::Calls, TRAEFIK) => Figure::at_least(name, "x", 1.5),
+            (Row::Download | Row::Upload, NGINX) => Figure::new(name, "x", Some(2.0)),
+            _ => Figure::new(name, "x", None),
+        };
+        ratio(figure, &sides[GATEWAY], &sides[peer])
+    });
+    sides.extend(ratios);
+    Ok(sides)
 }

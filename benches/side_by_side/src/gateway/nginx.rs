@@ -1,24 +1,26 @@
-//! nginx with one process, as an HTTP proxy or server on loopback.
+//! nginx with one process, as an HTTP proxy on loopback.
 
 use std::{
     fs,
     path::{self, Path},
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
-use tokio::{net::TcpStream, process::Command, time::sleep};
+use anyhow::{Context, Result};
+use tokio::process::Command;
 
 use crate::process::Process;
 
-const PATIENCE: Duration = Duration::from_secs(120);
-
-/// Starts a proxy between two ports, which keeps its connections to the server open.
+/// Starts a proxy between two ports, which keeps its connections to the server open, and passes on uploads and WebSockets.
+///
+/// Its default buffers and temporary files would make large transfers several times slower.
 pub fn start_proxy(nginx: &Path, dir: &Path, name: &str, from: u16, to: u16) -> Result<Process> {
     let forward = format!(
         "upstream agent {{ server 127.0.0.1:{to}; keepalive 128; keepalive_requests 1000000; }}
-         server {{ listen 127.0.0.1:{from};
-             location / {{ proxy_pass http://agent; proxy_http_version 1.1; proxy_set_header Connection ''; }} }}"
+         map $http_upgrade $connection_option {{ default upgrade; '' ''; }}
+         server {{ listen 127.0.0.1:{from}; client_max_body_size 0; proxy_request_buffering off;
+             proxy_max_temp_file_size 0; proxy_buffers 8 64k; client_body_buffer_size 64k;
+             location / {{ proxy_pass http://agent; proxy_http_version 1.1;
+                 proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $connection_option; }} }}"
     );
     let mut command = Command::new(path::absolute(nginx)?);
     command.args(configure(dir, name, &forward)?);
@@ -26,7 +28,7 @@ pub fn start_proxy(nginx: &Path, dir: &Path, name: &str, from: u16, to: u16) -> 
 }
 
 /// Writes the configuration of an nginx with one process, and returns its arguments.
-pub fn configure(dir: &Path, name: &str, servers: &str) -> Result<[String; 6]> {
+fn configure(dir: &Path, name: &str, servers: &str) -> Result<[String; 6]> {
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {name}-{kind};"));
     let text = format!(
@@ -37,17 +39,4 @@ pub fn configure(dir: &Path, name: &str, servers: &str) -> Result<[String; 6]> {
     let file = format!("{name}.conf");
     fs::write(dir.join(&file), text).with_context(|| format!("cannot write {file}"))?;
     Ok(["-e", "stderr", "-p", &dir.display().to_string(), "-c", &file].map(str::to_owned))
-}
-
-/// Waits until an nginx accepts connections.
-pub async fn listens(port: u16) -> Result<()> {
-    let began = Instant::now();
-    while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-        ensure!(
-            began.elapsed() < PATIENCE,
-            "nginx does not listen on port {port}; `--keep` keeps its log"
-        );
-        sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
 }

@@ -5,13 +5,9 @@ use std::{cell::RefCell, convert::Infallible, time::Duration};
 use anyhow::{Context, Result};
 use futures::future::{join_all, try_join_all};
 use hyper::Method;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use super::Options;
-use crate::{caller::Site, figure::Figure, scale::Times};
-
-/// The pause before each turn, in which the side before it finishes its background work.
-const PAUSE: Duration = Duration::from_millis(200);
+use crate::{caller::Site, scale::Times};
 
 /// The longest wait for a small response. The gateway gives up on a save earlier.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
@@ -88,38 +84,4 @@ pub async fn write_steadily(site: &Site, rate: u32, tally: &RefCell<Tally>) -> I
         }
     };
     join_all((0..STEADY_CALLERS).map(write)).await[0]
-}
-
-/// Adds a value to each figure in each round. `measure` gets the figure's index.
-///
-/// Every other round has the reverse order, so that a drift in the machine's speed favours no side.
-pub async fn take_turns(
-    options: &Options,
-    sides: &mut [Figure],
-    mut measure: impl AsyncFnMut(usize) -> Result<f64>,
-) -> Result<()> {
-    let mut order = Vec::from_iter(0..sides.len());
-    for _ in 0..options.rounds {
-        for &side in &order {
-            sleep(PAUSE).await;
-            let value = measure(side).await?;
-            sides[side].values.push(value);
-        }
-        order.reverse();
-    }
-    Ok(())
-}
-
-/// Gives `figure` the ratio of the two sides in each round.
-pub fn ratio(mut figure: Figure, ours: &Figure, theirs: &Figure) -> Figure {
-    let rounds = ours.values.iter().zip(&theirs.values);
-    figure.values.extend(rounds.map(|(ours, theirs)| ours / theirs));
-    figure
-}
-
-/// Gives `figure` the difference of the two sides in each round.
-pub fn difference(mut figure: Figure, ours: &Figure, theirs: &Figure) -> Figure {
-    let rounds = ours.values.iter().zip(&theirs.values);
-    figure.values.extend(rounds.map(|(ours, theirs)| ours - theirs));
-    figure
 }

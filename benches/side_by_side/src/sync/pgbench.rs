@@ -5,16 +5,14 @@
 use anyhow::Result;
 use serde_json::{from_value, json};
 
-use super::{
-    load::{difference, take_turns},
-    stage::{PATIENCE, RUNNER, Settings, Stage},
-};
+use super::stage::{PATIENCE, RUNNER, Settings, Stage};
 use crate::{
     connect::free_ports,
     figure::Figure,
     files::Postgres,
     gateway::links::server_spec,
     hub::{Runner, until_within},
+    turns::{difference, take_turns},
 };
 
 const SERVERS: [(&str, Settings); 2] = [("default", Settings::Default), ("no-sync", Settings::NoSync)];
@@ -81,7 +79,7 @@ pub async fn measure(stage: &Stage<'_>) -> Result<Vec<Figure>> {
     let what = format!("pgbench, scale {scale}, 1 client");
     let mut sides =
         ["sync", "no sync"].map(|side| Figure::new(format!("{what}: a transaction, {side}"), "ms", None));
-    take_turns(options, &mut sides, async |side| {
+    take_turns(options.rounds, &mut sides, async |side| {
         Ok(1e3
             / postgres
                 .rate(linked[side], "tpcb-like", 1, options.seconds)

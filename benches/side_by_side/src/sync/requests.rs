@@ -7,11 +7,16 @@ use futures::future::try_join_all;
 use hyper::Method;
 
 use super::{
-    load::{Load, closed_loop, difference, ratio, take_turns, timed_call},
+    load::{Load, closed_loop, timed_call},
     peers,
     stage::{Settings, Stage},
 };
-use crate::{caller::Site, figure::Figure, files::Postgres};
+use crate::{
+    caller::Site,
+    figure::Figure,
+    files::Postgres,
+    turns::{difference, ratio, take_turns},
+};
 
 const WRITERS: usize = 64;
 
@@ -97,7 +102,7 @@ async fn write(
         try_join_all(pool.iter_mut().map(warm_up)).await?;
     }
     let mut acknowledged = [WARM_UP_WRITES; 4];
-    take_turns(options, sides, async |side| {
+    take_turns(options.rounds, sides, async |side| {
         let load = closed_loop(&mut pools[side][..callers], Method::POST, "/rows", options.turn()).await?;
         acknowledged[side] += load.times.count;
         Ok(value(&load))
@@ -203,7 +208,7 @@ async fn median_times(
     sides: &mut [Figure; 2],
 ) -> Result<()> {
     closed_loop(callers, method.clone(), path, WARM_UP).await?;
-    take_turns(stage.options, sides, async |side| {
+    take_turns(stage.options.rounds, sides, async |side| {
         let load = closed_loop(
             &mut callers[side..=side],
             method.clone(),

@@ -11,10 +11,16 @@ use hyper::Method;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    load::{Tally, ratio, take_turns, timed_call, write_steadily},
+    load::{Tally, timed_call, write_steadily},
     stage::{PATIENCE, Settings, Stage},
 };
-use crate::{caller::Site, figure::Figure, files::random_mib, scale::Times};
+use crate::{
+    caller::Site,
+    figure::Figure,
+    files::random_mib,
+    scale::Times,
+    turns::{ratio, take_turns},
+};
 
 const MB: u64 = 1_000_000;
 
@@ -32,7 +38,7 @@ pub async fn download(stage: &Stage<'_>) -> Result<Vec<Figure>> {
     ];
     let what = format!("download of {} MB beside a writer", options.download_mb);
     let mut sides = ["Quorate", "nginx"].map(|side| Figure::new(format!("{what}: {side}"), "ms", None));
-    take_turns(options, &mut sides, async |side| {
+    take_turns(options.rounds, &mut sides, async |side| {
         let tally = RefCell::new(Tally::default());
         let downloads = timeout(
             PATIENCE + options.turn(),
@@ -86,7 +92,7 @@ pub async fn upload(stage: &Stage<'_>) -> Result<Vec<Figure>> {
         "s",
         Some(0.2),
     )];
-    take_turns(options, &mut waits, async |_| {
+    take_turns(options.rounds, &mut waits, async |_| {
         // Each upload has new content, so that the managers have none of its chunks.
         let body = random_bytes((options.upload_mb * MB) as usize);
         let is_done = Cell::new(false);
