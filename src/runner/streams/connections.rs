@@ -159,6 +159,8 @@ impl Dialer {
 
     async fn connect(&self, first: &FromRunner) -> Result<Arc<Mux>, SessionError> {
         let mut stream = dial(&self.address, self.tls.clone()).await?;
+        // The multiplexer bounds its batches itself. The default limit would split each of them into several system calls.
+        stream.get_mut().1.set_buffer_limit(None);
         let silent = |what, after| move |_| SessionError::Silent { what, after };
         timeout(WRITE, wire::write_frame(&mut stream, first, MAX_FRAME_BYTES))
             .await

@@ -86,6 +86,8 @@ pub(in crate::session) async fn serve(
     } else {
         Duration::MAX
     };
+    // The multiplexer bounds its batches itself. The default limit would split each of them into several system calls.
+    stream.get_mut().1.set_buffer_limit(None);
     let mux = Arc::new(Mux::new(stream, Role::Called, Limits { idle, ..LIMITS }));
     let session_closed = match &session {
         Some(session) => session.streams.fill(mux.clone()),

@@ -1,21 +1,31 @@
 //! The task of a connection: reads frames into its table, and writes what the table has to send.
 
-use std::{sync::Arc, task::Waker, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::{Arc, PoisonError},
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf},
+    io::{AsyncRead, AsyncReadExt, sink},
     task::yield_now,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
+use tokio_util::io::poll_read_buf;
 
 use super::{
     Limits, Shared,
     frame::{CHUNK, FrameKind, HEAD, Head, MAX_REASON},
+    output::Output,
+    table::ConnectionEnd,
 };
 
-/// Bytes that are written in one go, about.
-const BATCH: usize = 4 * CHUNK;
+/// The approximate number of bytes that are read or written at a time.
+const BATCH: usize = 8 * CHUNK;
 
 /// A side that has sent nothing for this long says that it is there.
 const ALIVE: Duration = Duration::from_secs(5);
@@ -26,14 +36,23 @@ const SILENT: Duration = Duration::from_secs(20);
 /// For the last word to go out, and for the other side to close after it.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-pub(super) async fn run<T: AsyncRead + AsyncWrite>(io: T, shared: Arc<Shared>, limits: Limits) {
-    let (reader, mut writer) = tokio::io::split(io);
+/// Drops the writing half when the task ends or is dropped. Streams would otherwise keep the socket open.
+struct Disconnect(Arc<Shared>);
+
+impl Drop for Disconnect {
+    fn drop(&mut self) {
+        output(&self.0, |output| *output = Output::new(sink()));
+    }
+}
+
+pub(super) async fn run<T: AsyncRead + Unpin>(io: T, shared: Arc<Shared>, limits: Limits) {
+    let _disconnect = Disconnect(shared.clone());
     let mut reader = Reader {
-        io: reader,
+        io,
         buffer: BytesMut::new(),
     };
     {
-        let writing = write_all(&mut writer, &shared, limits);
+        let writing = write_all(&shared, limits);
         tokio::pin!(writing);
         tokio::select! {
             (reason, tell) = reader.read_all(&shared) => {
@@ -45,15 +64,19 @@ pub(super) async fn run<T: AsyncRead + AsyncWrite>(io: T, shared: Arc<Shared>, l
         }
     }
     let _ = timeout(FAREWELL, async {
-        writer.shutdown().await?;
+        poll_fn(|context| output(&shared, |output| output.poll_shutdown(context))).await?;
         // Bytes that arrive after a close would make the system take back what was just sent.
         while reader.io.read_buf(&mut reader.buffer).await? > 0 {
             reader.buffer.clear();
         }
-        Ok::<_, std::io::Error>(())
+        Ok::<_, io::Error>(())
     })
     .await;
     shared.gone.notify_one();
+}
+
+fn output<T>(shared: &Shared, act: impl FnOnce(&mut Output) -> T) -> T {
+    act(&mut shared.output.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 fn wake(woken: Vec<Waker>) {
@@ -61,28 +84,59 @@ fn wake(woken: Vec<Waker>) {
 }
 
 struct Reader<T> {
-    io: ReadHalf<T>,
+    io: T,
     buffer: BytesMut,
 }
 
-impl<T: AsyncRead> Reader<T> {
-    /// Reads until the connection is over: why, and whether the other side is to be told.
+impl<T: AsyncRead + Unpin> Reader<T> {
+    /// Reads until the connection is over. Returns why, and whether to tell the other side.
     async fn read_all(&mut self, shared: &Shared) -> (String, bool) {
         loop {
+            let Ok(read) = timeout(SILENT, self.read_batch()).await else {
+                return ("the other side is unresponsive".into(), true);
+            };
+            let size = self.buffer.len();
+            // Frames that came before the end of the connection count.
             match self.take_all(shared) {
                 Ok(true) => {}
                 Ok(false) => return (String::new(), false),
                 Err(violation) => return (violation.to_string(), true),
             }
-            self.buffer.reserve(BATCH);
-            match timeout(SILENT, self.io.read_buf(&mut self.buffer)).await {
-                Ok(Ok(0)) => return ("the other side closed the connection".into(), false),
-                // A fast connection is always ready: others of this runtime come first.
-                Ok(Ok(_)) => yield_now().await,
-                Ok(Err(error)) => return (format!("the connection failed: {error}"), false),
-                Err(_) => return ("the other side is unresponsive".into(), true),
+            if let Err(why) = read {
+                return (why, false);
+            }
+            if size >= BATCH {
+                // A fast connection is always ready, and would keep the readers of its streams from running.
+                yield_now().await;
+            } else if size == HEAD && self.buffer.is_empty() {
+                // An idle connection gets only `alive` frames, and needs no large buffer.
+                self.buffer = BytesMut::new();
             }
         }
+    }
+
+    /// Waits for bytes, and reads up to a batch of those that have arrived. TLS returns one record for each read.
+    async fn read_batch(&mut self) -> Result<(), String> {
+        let before = self.buffer.len();
+        poll_fn(|context| {
+            while self.buffer.len() < BATCH {
+                // The buffer grows only on a connection that fills it.
+                self.buffer.reserve(CHUNK);
+                match poll_read_buf(Pin::new(&mut self.io), context, &mut self.buffer) {
+                    Poll::Ready(Ok(1..)) => {}
+                    Poll::Ready(Ok(0)) => {
+                        return Poll::Ready(Err("the other side closed the connection".into()));
+                    }
+                    Poll::Ready(Err(error)) => {
+                        return Poll::Ready(Err(format!("the connection failed: {error}")));
+                    }
+                    Poll::Pending if self.buffer.len() == before => return Poll::Pending,
+                    Poll::Pending => break,
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
     }
 
     /// Takes the frames that have arrived whole. False when the other side closed the connection.
@@ -119,36 +173,23 @@ impl<T: AsyncRead> Reader<T> {
 }
 
 /// Writes until the connection is over, and the reason for it if the other side is to be told.
-async fn write_all<T: AsyncWrite>(writer: &mut WriteHalf<T>, shared: &Shared, limits: Limits) {
-    let mut out = BytesMut::new();
-    shared.with(|table| table.settings().put(&mut out));
+async fn write_all(shared: &Shared, limits: Limits) {
     let often = limits.idle.min(limits.stream_idle).min(ALIVE) / 4;
     let mut ticks = interval(often.max(Duration::from_millis(1)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut sent = Instant::now();
     loop {
-        let mut woken = Vec::new();
-        let end = shared.with(|table| match table.ended() {
-            Some(end) => Some(end.clone()),
-            None => {
-                table.send(&mut out, BATCH, Instant::now(), &mut woken);
-                None
+        let end = output(shared, |output| {
+            let end = take_batch(shared, output);
+            if let Some(end) = end.as_ref().filter(|end| end.tell) {
+                // A character has four bytes at most.
+                let reason: String = end.reason.chars().take(MAX_REASON / 4).collect();
+                Head::new(FrameKind::Close, 0, reason.len() as u32).put(&mut output.frames);
+                output.frames.put_slice(reason.as_bytes());
             }
+            end
         });
-        wake(woken);
-        if let Some(end) = &end
-            && end.tell
-        {
-            // A character has four bytes at most.
-            let reason: String = end.reason.chars().take(MAX_REASON / 4).collect();
-            Head::new(FrameKind::Close, 0, reason.len() as u32).put(&mut out);
-            out.put_slice(reason.as_bytes());
-        }
-        if !out.is_empty() {
-            if let Err(why) = write(writer, &mut out).await {
-                return shared.close(&why, false);
-            }
-            sent = Instant::now();
+        if let Err(why) = write(shared).await {
+            return shared.close(&why, false);
         }
         if end.is_some() {
             return;
@@ -157,37 +198,65 @@ async fn write_all<T: AsyncWrite>(writer: &mut WriteHalf<T>, shared: &Shared, li
             continue;
         }
         tokio::select! {
-            // The other tasks that are ready run first, so that their frames share one write.
-            () = shared.send.notified() => yield_now().await,
+            () = shared.send.notified() => {
+                // The other streams that are ready run first, so that their frames share one write. That costs a thread's wake-up.
+                if shared.with(|table| table.streams() > 1) {
+                    yield_now().await;
+                }
+            }
             _ = ticks.tick() => {
                 let mut woken = Vec::new();
                 shared.with(|table| table.tick(Instant::now(), &mut woken));
                 wake(woken);
                 shared.changed.notify_waiters();
-                if sent.elapsed() >= ALIVE {
-                    Head::new(FrameKind::Alive, 0, 0).put(&mut out);
-                }
+                output(shared, |output| {
+                    // Only a busy connection keeps a large buffer.
+                    if output.is_idle() {
+                        output.frames = BytesMut::new();
+                    }
+                    if output.moved.elapsed() >= ALIVE {
+                        Head::new(FrameKind::Alive, 0, 0).put(&mut output.frames);
+                    }
+                });
             }
         }
     }
 }
 
-/// Writes all of it. A correct other side always reads: it bounds what it gets by credit.
-async fn write<T: AsyncWrite>(writer: &mut WriteHalf<T>, out: &mut BytesMut) -> Result<(), String> {
-    while !out.is_empty() {
-        match timeout(SILENT, writer.write_buf(out)).await {
-            Ok(Ok(1..)) => {}
-            Ok(Ok(0)) => return Err("the connection accepts no more data".into()),
-            Ok(Err(error)) => return Err(format!("the connection failed: {error}")),
+/// Moves frames from the table to the output, unless the connection has ended. The output's lock keeps the batches in order.
+fn take_batch(shared: &Shared, output: &mut Output) -> Option<ConnectionEnd> {
+    let mut woken = Vec::new();
+    let end = shared.with(|table| {
+        if table.ended().is_none() {
+            table.send(&mut output.frames, BATCH, Instant::now(), &mut woken);
+        }
+        table.ended().cloned()
+    });
+    wake(woken);
+    end
+}
+
+/// Writes all frames of the output. A correct other side always reads, because credit limits what it gets.
+async fn write(shared: &Shared) -> Result<(), String> {
+    loop {
+        let sent = poll_fn(|context| output(shared, |output| output.poll_send(context)));
+        match timeout(SILENT, sent).await {
+            Ok(sent) => return sent,
+            Err(_) if output(shared, |output| output.moved.elapsed() < SILENT) => {}
             Err(_) => return Err("the other side has stopped reading".into()),
         }
     }
-    match timeout(SILENT, writer.flush()).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => return Err(format!("the connection failed: {error}")),
-        Err(_) => return Err("the other side has stopped reading".into()),
+}
+
+/// Sends one batch from the caller's thread if that takes no waiting, and leaves the rest to the connection's task.
+pub(super) fn send_here(shared: &Shared) {
+    // If the output is not idle, the connection's task may be waiting for it, and a poll would replace that task's waker.
+    let is_sent = shared.output.try_lock().is_ok_and(|mut output| {
+        output.is_idle()
+            && take_batch(shared, &mut output).is_none()
+            && output.poll_send(&mut Context::from_waker(Waker::noop())) == Poll::Ready(Ok(()))
+    });
+    if !is_sent || shared.with(|table| table.has_news()) {
+        shared.send.notify_one();
     }
-    // One large batch must not stay for the life of the connection.
-    *out = BytesMut::new();
-    Ok(())
 }

@@ -3,15 +3,12 @@
 use std::{collections::VecDeque, io, task::Waker, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::Instant;
+use tokio::{io::ReadBuf, time::Instant};
 
 use super::frame::{CHUNK, FrameKind, Head, MAX_CREDIT, ResetReason, Violation};
 
 /// Bytes that a stream takes from its writer before they are sent.
-pub(super) const UNSENT: usize = 4 * CHUNK;
-
-/// An empty buffer that is larger than this is given back.
-const KEEP: usize = UNSENT;
+pub(super) const UNSENT: usize = 8 * CHUNK;
 
 /// How far this side's direction has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,19 +141,28 @@ impl Flow {
         woken.extend(self.writer.take());
     }
 
-    /// What a reader gets, or `None` while there is nothing.
-    pub fn read(&mut self, into: &mut [u8]) -> Option<io::Result<usize>> {
+    /// Fills a reader's buffer, or returns `None` while there is nothing to read.
+    pub fn read(&mut self, into: &mut ReadBuf<'_>) -> Option<io::Result<()>> {
         if let Some(why) = self.cut_in {
             return Some(Err(io::Error::new(io::ErrorKind::ConnectionReset, why.text())));
         }
-        if self.received.is_empty() {
-            return self.ended.then_some(Ok(0));
-        }
-        let taken = io::Read::read(&mut self.received, into);
-        if self.received.is_empty() && self.received.capacity() > KEEP {
+        if self.received.is_empty() && self.ended {
             self.received = VecDeque::new();
+        } else if self.received.is_empty() {
+            return None;
         }
-        Some(taken)
+        let size = self.received.len().min(into.remaining());
+        take_front(&mut self.received, size, |part| into.put_slice(part));
+        Some(Ok(()))
+    }
+
+    /// Frees the buffers that are empty. A busy stream keeps them between two calls, because growing a buffer copies it.
+    pub fn trim(&mut self) {
+        for buffer in [&mut self.received, &mut self.unsent] {
+            if buffer.is_empty() {
+                *buffer = VecDeque::new();
+            }
+        }
     }
 
     /// Gives the other side credit for what was read, once it is worth a frame, and widens the window from the
@@ -247,11 +253,7 @@ impl Flow {
         let size = self.unsent.len().min(CHUNK).min(self.allowance as usize);
         if size > 0 {
             Head::new(FrameKind::Data, id, size as u32).put(out);
-            let (front, back) = self.unsent.as_slices();
-            let cut = front.len().min(size);
-            out.extend_from_slice(&front[..cut]);
-            out.extend_from_slice(&back[..size - cut]);
-            self.unsent.drain(..size);
+            take_front(&mut self.unsent, size, |part| out.extend_from_slice(part));
             self.allowance -= size as u32;
             self.active = now;
         }
@@ -261,4 +263,13 @@ impl Flow {
         }
         self.writer.take()
     }
+}
+
+/// Removes the first `size` bytes, and passes them on in two parts.
+fn take_front(buffer: &mut VecDeque<u8>, size: usize, mut put: impl FnMut(&[u8])) {
+    let (front, back) = buffer.as_slices();
+    let cut = front.len().min(size);
+    put(&front[..cut]);
+    put(&back[..size - cut]);
+    buffer.drain(..size);
 }

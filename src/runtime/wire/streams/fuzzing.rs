@@ -1,7 +1,7 @@
 //! Frames of a multiplexed connection, whatever they are.
 
 use bytes::BytesMut;
-use tokio::time::Instant;
+use tokio::{io::ReadBuf, time::Instant};
 
 use super::{
     Limits, Role,
@@ -48,7 +48,7 @@ pub fn mux_frames(data: &[u8]) {
         mine.extend(table.open(&b"h"[..].into(), 0, now).and_then(Result::ok));
         for id in &mine {
             if choice & 2 != 0 {
-                let _ = table.with(*id, now, |flow| flow.read(&mut [0; 16]));
+                let _ = table.with(*id, now, |flow| flow.read(&mut ReadBuf::new(&mut [0; 16])));
             }
             let _ = table.with(*id, now, |flow| flow.write(&[7; 300]));
         }

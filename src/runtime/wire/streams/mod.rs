@@ -25,6 +25,7 @@ mod flow;
 mod frame;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod output;
 mod stream;
 mod table;
 #[cfg(test)]
@@ -32,7 +33,7 @@ mod tests;
 
 use std::{
     future::Future,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -44,7 +45,7 @@ use tokio::{
     time::Instant,
 };
 
-use self::{frame::ResetReason, table::Table};
+use self::{frame::ResetReason, output::Output, table::Table};
 pub use self::{
     frame::{MAX_HEADER_BYTES, Violation},
     stream::Stream,
@@ -130,6 +131,10 @@ pub enum StreamError {
 #[derive(Debug)]
 struct Shared {
     table: Mutex<Table>,
+    /// Locked before the table.
+    output: Mutex<Output>,
+    /// Whether a task is about to send for the streams that use [`Stream::send_from_own_thread`].
+    is_send_spawned: AtomicBool,
     /// There is something to send, or the connection is over.
     send: Notify,
     /// A stream was opened by the other side, its settings arrived, or the connection is over.
@@ -180,13 +185,18 @@ impl Mux {
     where
         T: AsyncRead + AsyncWrite + Send + 'static,
     {
+        let (reader, writer) = tokio::io::split(io);
+        let (table, mut output) = (Table::new(role, limits, Instant::now()), Output::new(writer));
+        table.settings().put(&mut output.frames);
         let shared = Arc::new(Shared {
-            table: Mutex::new(Table::new(role, limits, Instant::now())),
+            table: Mutex::new(table),
+            output: Mutex::new(output),
+            is_send_spawned: AtomicBool::new(false),
             send: Notify::new(),
             changed: Notify::new(),
             gone: Notify::new(),
         });
-        tokio::spawn(driver::run(io, shared.clone(), limits));
+        tokio::spawn(driver::run(reader, shared.clone(), limits));
         Self { shared }
     }
 
@@ -241,7 +251,7 @@ impl Mux {
 
     /// Whether a stream is open.
     pub fn is_used(&self) -> bool {
-        self.shared.with(|table| table.has_streams())
+        self.shared.with(|table| table.streams() > 0)
     }
 
     /// Resets the streams that were marked with [`Stream::mark_expendable`].

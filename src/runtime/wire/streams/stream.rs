@@ -3,7 +3,7 @@
 use std::{
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
     time::Duration,
 };
@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::{Shared, flow::Flow, frame::ResetReason};
+use super::{Shared, driver, flow::Flow, frame::ResetReason};
 
 /// The time between two checks of whether a stream is still open.
 const CHECK: Duration = Duration::from_secs(10);
@@ -30,6 +30,7 @@ const LINGER: Duration = Duration::from_secs(120);
 pub struct Stream {
     shared: Arc<Shared>,
     id: u32,
+    sends_itself: bool,
     _tracked: Option<TaskTrackerToken>,
 }
 
@@ -38,6 +39,7 @@ impl Stream {
         Self {
             shared,
             id,
+            sends_itself: false,
             _tracked: None,
         }
     }
@@ -45,6 +47,26 @@ impl Stream {
     /// Makes a tracker wait until this stream is dropped.
     pub fn track(&mut self, token: TaskTrackerToken) {
         self._tracked = Some(token);
+    }
+
+    /// Lets the runtime that uses this stream write its frames to the connection. On another runtime than the connection's, that
+    /// saves a wake-up between threads for each message. The other streams never wait for that runtime, however busy it is.
+    pub fn send_from_own_thread(&mut self) {
+        self.sends_itself = true;
+    }
+
+    /// Has the connection's waiting frames sent.
+    fn send(&self) {
+        if !self.sends_itself {
+            self.shared.send.notify_one();
+        } else if !self.shared.is_send_spawned.swap(true, Ordering::AcqRel) {
+            let shared = self.shared.clone();
+            // The task is queued behind those that are ready, so their frames share one write.
+            tokio::spawn(async move {
+                shared.is_send_spawned.swap(false, Ordering::AcqRel);
+                driver::send_here(&shared);
+            });
+        }
     }
 
     /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
@@ -105,7 +127,7 @@ impl Stream {
             (done, table.has_news())
         });
         if has_news {
-            self.shared.send.notify_one();
+            self.send();
         }
         match done {
             Some(done) => Poll::Ready(done),
@@ -131,9 +153,7 @@ impl AsyncRead for Stream {
         if buf.remaining() == 0 {
             return Poll::Ready(Ok(()));
         }
-        let read = |flow: &mut Flow| flow.read(buf.initialize_unfilled());
-        let done = self.poll(cx, read, Flow::wait_to_read);
-        done.map_ok(|size| buf.advance(size))
+        self.poll(cx, |flow| flow.read(buf), Flow::wait_to_read)
     }
 }
 

@@ -285,8 +285,9 @@ impl Table {
         }
     }
 
-    /// Resets idle streams, and closes the connection if it has had no streams for too long.
+    /// Frees empty buffers, resets idle streams, and closes the connection if it has had no streams for too long.
     pub fn tick(&mut self, now: Instant, woken: &mut Vec<Waker>) {
+        self.flows.values_mut().for_each(Flow::trim);
         let limit = self.limits.stream_idle;
         let is_idle = |flow: &Flow| now - flow.active >= flow.idle_limit.unwrap_or(limit);
         self.reset(is_idle, ResetReason::Idle, woken);
@@ -323,8 +324,8 @@ impl Table {
         self.end.is_none() && flow.is_some_and(|flow| flow.is_read() || flow.is_written())
     }
 
-    pub fn has_streams(&self) -> bool {
-        !self.flows.is_empty()
+    pub fn streams(&self) -> usize {
+        self.flows.len()
     }
 
     /// Ends all streams. The first reason counts.

@@ -123,6 +123,16 @@ async fn the_windows_of_a_connection_are_bounded_together() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_stream_keeps_no_buffers() {
+    let (near, far) = pair(64 << 10, Limits::default());
+    let (mut one, mut other) = stream(&near, &far).await;
+    let (sent, mut received) = (vec![1; 1 << 20], vec![0; 1 << 20]);
+    tokio::try_join!(one.write_all(&sent), other.read_exact(&mut received)).unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!((held(&near), held(&far)), (0, 0));
+}
+
 #[tokio::test]
 async fn streams_take_turns() {
     let (near, far) = pair(16 << 10, Limits::default());

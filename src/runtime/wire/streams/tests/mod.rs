@@ -3,6 +3,7 @@
 mod bounds;
 mod cancelled;
 mod raw;
+mod threads;
 
 use std::io::ErrorKind;
 
