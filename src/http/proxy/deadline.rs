@@ -9,11 +9,9 @@ use std::{
 
 use axum::body::{Body, Bytes};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use tokio::time::sleep;
 
+use super::moved::Moved;
 use crate::{Code, Problem};
 
 /// The idle limit of every hop behind the gateway. It exceeds the largest `expose.timeout_seconds`, so the gateway's 504 comes first.
@@ -31,13 +29,13 @@ pub(super) async fn fixed(wait: Duration) -> Problem {
 
 /// Returns the body to send, and a future that ends when no part of it has been sent for `wait`.
 pub(super) fn after_upload(body: Body, wait: Duration) -> (Body, impl Future<Output = Problem>) {
-    let progress = Arc::new(Notify::new());
+    let moved = Arc::new(Moved::now());
     let upload = Upload {
         body,
-        progress: progress.clone(),
+        moved: moved.clone(),
     };
     let expired = async move {
-        while timeout(wait, progress.notified()).await.is_ok() {}
+        moved.until_silent(wait).await;
         let why = format!(
             "the agent did not start responding within {} s: check that the request body is complete, or raise \
              `expose.timeout_seconds` in the agent's spec",
@@ -51,7 +49,7 @@ pub(super) fn after_upload(body: Body, wait: Duration) -> (Body, impl Future<Out
 /// A request body that reports its progress.
 struct Upload {
     body: Body,
-    progress: Arc<Notify>,
+    moved: Arc<Moved>,
 }
 
 impl HttpBody for Upload {
@@ -63,7 +61,7 @@ impl HttpBody for Upload {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        self.progress.notify_one();
+        self.moved.record();
         Poll::Ready(frame)
     }
 

@@ -10,6 +10,7 @@
 //! This module does not authorize requests, limit their number or forward trailers.
 
 mod deadline;
+mod moved;
 mod public;
 mod rules;
 pub(super) mod splice;

@@ -91,9 +91,13 @@ pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Ite
 /// Removes the headers of a list. CGI and its heirs read `_` as `-`, so that is the same header.
 pub(super) fn remove(headers: &mut HeaderMap, list: &[&str]) {
     let is_listed = |name: &&HeaderName| {
-        let name = name.as_str().replace(['_', '.'], "-");
-        list.iter()
-            .any(|one| name == *one || one.ends_with('-') && name.starts_with(one))
+        let name = name.as_str().as_bytes();
+        let is_same =
+            |(given, listed): (&u8, u8)| *given == listed || listed == b'-' && matches!(given, b'_' | b'.');
+        list.iter().any(|one| {
+            (name.len() == one.len() || name.len() > one.len() && one.ends_with('-'))
+                && name.iter().zip(one.bytes()).all(is_same)
+        })
     };
     for name in headers.keys().filter(is_listed).cloned().collect::<Vec<_>>() {
         headers.remove(name);
@@ -154,6 +158,10 @@ pub(super) fn next_hop(headers: &HeaderMap) -> Result<u32, Problem> {
 
 /// Whether any server or client could read a path as one that goes up, also after decoding it more than once.
 fn climbs(path: &str) -> bool {
+    // Such a segment has a dot or an escape.
+    if !path.contains(['.', '%']) {
+        return false;
+    }
     let mut plain = path.to_ascii_lowercase();
     for _ in 0..3 {
         plain = plain.replace("%25", "%");
@@ -179,7 +187,7 @@ pub(super) fn divide(uri: &Uri, segments: usize) -> Result<(String, Uri), Proble
     let rest = if rest.is_empty() { "/" } else { rest };
     let rest = uri
         .query()
-        .map_or(rest.to_owned(), |query| format!("{rest}?{query}"));
+        .map_or_else(|| rest.to_owned(), |query| format!("{rest}?{query}"));
     let rest = Uri::builder().path_and_query(rest).build();
     Ok((
         prefix.to_owned(),
@@ -215,10 +223,8 @@ pub(super) fn reframe(head: &mut Parts, body: &Body) -> Result<Option<OnUpgrade>
         Some(length) => headers.insert(header::CONTENT_LENGTH, length.into()),
         None => headers.insert(header::TRANSFER_ENCODING, text("chunked")),
     };
-    headers.insert(
-        header::CONNECTION,
-        text(if upgrade.is_some() { "upgrade" } else { "close" }),
-    );
+    let connection = if upgrade.is_some() { "upgrade" } else { "close" };
+    headers.insert(header::CONNECTION, HeaderValue::from_static(connection));
     headers.extend(protocols.map(|protocols| (header::UPGRADE, protocols)));
     // HTTP/2 may send each cookie by itself (RFC 9113, section 8.2.3).
     let cookies: Vec<_> = headers
@@ -242,6 +248,7 @@ pub(super) fn replace_claims<const N: usize>(
     ours: [(&'static str, Option<HeaderValue>); N],
 ) {
     remove(headers, CLAIMS);
+    headers.reserve(N);
     for (name, value) in ours {
         if let Some(value) = value {
             headers.insert(name, value);
@@ -251,14 +258,16 @@ pub(super) fn replace_claims<const N: usize>(
 
 /// Adds this proxy to `Via` (RFC 9110, section 7.6.3), in one line, because many servers read only one.
 pub(super) fn add_via(headers: &mut HeaderMap, received: Version) {
-    let ours: &[u8] = match received {
-        Version::HTTP_10 => b"1.0 quorate",
-        Version::HTTP_2 => b"2 quorate",
-        _ => b"1.1 quorate",
-    };
-    let earlier = headers.get_all(header::VIA).iter().map(HeaderValue::as_bytes);
-    let all = earlier.chain([ours]).collect::<Vec<_>>().join(&b", "[..]);
-    if let Ok(all) = HeaderValue::from_bytes(&all) {
+    let ours = HeaderValue::from_static(match received {
+        Version::HTTP_10 => "1.0 quorate",
+        Version::HTTP_2 => "2 quorate",
+        _ => "1.1 quorate",
+    });
+    if !headers.append(header::VIA, ours) {
+        return;
+    }
+    let all = Vec::from_iter(headers.get_all(header::VIA).iter().map(HeaderValue::as_bytes));
+    if let Ok(all) = HeaderValue::from_bytes(&all.join(&b", "[..])) {
         headers.insert(header::VIA, all);
     }
 }
@@ -393,10 +402,12 @@ fn within(to: &str, prefix: &str, path: &str, hosts: &[&str]) -> Option<String> 
 
 /// Says who has answered. No answer of the proxy's own has these headers.
 pub(super) fn name_target(headers: &mut HeaderMap, peer: &ProxyPeer) {
-    let mut name = peer.name.to_string();
-    if let Some((ordinal, epoch)) = peer.replica {
-        name = format!("{name}/{ordinal}");
-        headers.insert("quorate-target-epoch", epoch.into());
-    }
-    headers.insert("quorate-target", text(&name));
+    const TARGET: HeaderName = HeaderName::from_static("quorate-target");
+    const EPOCH: HeaderName = HeaderName::from_static("quorate-target-epoch");
+    let Some((ordinal, epoch)) = peer.replica else {
+        headers.insert(TARGET, text(peer.name.as_str()));
+        return;
+    };
+    headers.insert(EPOCH, epoch.into());
+    headers.insert(TARGET, text(&format!("{}/{ordinal}", peer.name)));
 }

@@ -1,6 +1,6 @@
-//! Puts two connections together: that of a caller, and that of whom it calls.
+//! Copies bytes in both directions between the connection of a caller and that of its target.
 //!
-//! Nothing more is read than the other side takes, and each direction ends by itself. Unlike `copy_bidirectional` it does not lose
+//! It reads no faster than the other side takes the bytes, and each direction ends separately. Unlike `copy_bidirectional` it does not lose
 //! the answer of a target that has stopped reading, and it gives up on a side that takes nothing.
 
 use std::{io, pin::pin, time::Duration};
@@ -8,13 +8,14 @@ use std::{io, pin::pin, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, sink, split},
     sync::Notify,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
-use super::GATEWAY_IDLE;
+use super::{GATEWAY_IDLE, moved::Moved};
 
-/// Bytes of each direction's buffer.
+/// The size of each direction's buffer. It follows the size of the reads, so that a bulk transfer needs few system calls.
 const BUFFER: usize = 16 << 10;
+const LARGEST_BUFFER: usize = 128 << 10;
 
 /// For a side to take one buffer.
 const STALLED: Duration = Duration::from_secs(120);
@@ -122,7 +123,7 @@ async fn splice_within(
         orphaned,
     } = patience;
     let ((mut from_caller, to_caller), (from_target, to_target)) = (split(caller), split(target));
-    let moved = Notify::new();
+    let moved = Moved::now();
     let has_ended = Notify::new();
     let up = async {
         let mut carried = carry(&mut from_caller, to_target, &moved, stalled).await;
@@ -142,15 +143,15 @@ async fn splice_within(
             }
             Err(Broke::Writing(error)) => Err(error),
             Err(Broke::Reading(error)) => {
-                tokio::time::sleep(linger).await;
+                sleep(linger).await;
                 Err(error)
             }
         }
     };
     let silent = async {
         tokio::select! {
-            () = until_silent(&moved, silent) => {}
-            () = has_ended.notified(), if orphaned < silent => until_silent(&moved, orphaned).await,
+            () = moved.until_silent(silent) => {}
+            () = has_ended.notified(), if orphaned < silent => moved.until_silent(orphaned).await,
         }
     };
     tokio::select! {
@@ -159,24 +160,20 @@ async fn splice_within(
     }
 }
 
-async fn until_silent(moved: &Notify, limit: Duration) {
-    while timeout(limit, moved.notified()).await.is_ok() {}
-}
-
 async fn carry(
     from: impl AsyncRead,
     to: impl AsyncWrite,
-    moved: &Notify,
+    moved: &Moved,
     stalled: Duration,
 ) -> Result<(), Broke> {
-    let (mut from, mut to, mut buffer) = (pin!(from), pin!(to), vec![0; BUFFER]);
+    let (mut from, mut to, mut buffer) = (pin!(from), pin!(to), Vec::with_capacity(BUFFER));
     loop {
-        let size = from.read(&mut buffer).await.map_err(Broke::Reading)?;
+        let size = from.read_buf(&mut buffer).await.map_err(Broke::Reading)?;
         let written = async {
             if size == 0 {
                 return to.shutdown().await;
             }
-            to.write_all(&buffer[..size]).await?;
+            to.write_all(&buffer).await?;
             to.flush().await
         };
         let written = timeout(stalled, written).await;
@@ -186,7 +183,12 @@ async fn carry(
         if size == 0 {
             return Ok(());
         }
-        moved.notify_one();
+        moved.record();
+        let capacity = (2 * size).next_power_of_two().clamp(BUFFER, LARGEST_BUFFER);
+        if capacity > buffer.capacity() || capacity < buffer.capacity() / 2 {
+            buffer = Vec::with_capacity(capacity);
+        }
+        buffer.clear();
     }
 }
 
@@ -238,11 +240,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn silence_counts_from_the_last_byte() {
+        let (mut caller, _target, task) = spliced();
+        for _ in 0..3 {
+            sleep(SILENT * 2 / 3).await;
+            caller.write_u8(0).await.unwrap();
+        }
+        let last = Instant::now();
+        assert_eq!(task.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(last.elapsed().as_secs(), SILENT.as_secs());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_target_of_the_gateway_may_take_an_hour_to_read_its_request() {
         let ((mut caller, near), (far, mut target)) = (duplex(4096), duplex(1024));
         tokio::spawn(splice_for_gateway(near, far));
         caller.write_all(&[0; 4096]).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(3600)).await;
+        sleep(Duration::from_secs(3600)).await;
         target.read_exact(&mut [0; 4096]).await.unwrap();
     }
 

@@ -1,7 +1,8 @@
 //! An HTTP/1.1 connection to a target, and the relaying of its responses.
 
 use std::{
-    io,
+    future::poll_fn,
+    io, mem,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -14,7 +15,7 @@ use axum::{
 };
 use futures::{Stream, StreamExt, stream};
 use hyper::{
-    body::{Body as _, Incoming},
+    body::{Body as _, Frame, Incoming},
     client::conn::http1,
     ext::ReasonPhrase,
     upgrade::OnUpgrade,
@@ -27,6 +28,9 @@ use super::{
     rules::{self, text},
 };
 use crate::{Code, Lasting, Problem, model::error_chain};
+
+/// The largest body that is likely to arrive with its head, in bytes.
+const SMALL: u64 = 8 << 10;
 
 /// Receives the connection after a complete response. It is dropped without a call if the connection cannot be used again, and
 /// in either case only when the call is over.
@@ -118,22 +122,34 @@ impl Upstream {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(self.switch(response, upgrade, &offered, release)?);
         }
-        let (head, body) = response.into_parts();
+        let (head, mut body) = response.into_parts();
         let headers =
             rules::answer_headers(head.headers, body.size_hint().exact(), is_head).ok_or_else(|| {
                 let why = "the target's response uses a transfer coding other than `chunked`";
                 Problem::new(Code::OutcomeUnknown, why)
             })?;
         let mut response = Response::default();
+        // A small body arrives with its head, and then needs none of the timers and wrappers of a stream.
+        let is_small = body
+            .size_hint()
+            .exact()
+            .is_some_and(|size| (1..=SMALL).contains(&size));
+        let first = match is_small {
+            true => poll_fn(|context| Poll::Ready(Pin::new(&mut body).poll_frame(context))).await,
+            false => Poll::Pending,
+        };
         if body.is_end_stream() {
             release(self);
-            if is_head {
+            if let Poll::Ready(Some(Ok(frame))) = first {
+                *response.body_mut() = frame.into_data().unwrap_or_default().into();
+            } else if is_head {
                 // axum would report the length of an empty body as that of the resource.
                 *response.body_mut() = Body::from_stream(stream::empty::<io::Result<Bytes>>());
             }
         } else {
             let lease = Some((self, release));
-            *response.body_mut() = Body::from_stream(RelayedBody { body, lease }.then(flush_before_error));
+            let relayed = RelayedBody { first, body, lease };
+            *response.body_mut() = Body::from_stream(relayed.then(flush_before_error));
             response.extensions_mut().insert(Lasting);
         }
         if let Some(reason) = head.extensions.get::<ReasonPhrase>() {
@@ -175,6 +191,8 @@ impl Upstream {
 
 /// The data of a response. It releases its connection at its end, and fails if the connection was cut off.
 struct RelayedBody {
+    /// The result of an earlier poll of the body.
+    first: Poll<Option<hyper::Result<Frame<Bytes>>>>,
     body: Incoming,
     lease: Option<(Upstream, Release)>,
 }
@@ -184,7 +202,11 @@ impl Stream for RelayedBody {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while self.lease.is_some() {
-            let data = match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+            let frame = match mem::replace(&mut self.first, Poll::Pending) {
+                Poll::Ready(frame) => frame,
+                Poll::Pending => ready!(Pin::new(&mut self.body).poll_frame(context)),
+            };
+            let data = match frame {
                 Some(Ok(frame)) => frame.into_data(),
                 Some(Err(error)) => {
                     self.lease = None;

@@ -33,7 +33,8 @@ impl Gateway {
     ) -> Result<Response, Problem> {
         // Its URL has the issuer's code, which a page in the same origin could read from a refusal.
         let is_callback = request.uri().path() == access::CALLBACK_PATH;
-        self.route(request, visitor).await.map_err(|problem| {
+        // A future is copied with all that it awaits, once for each function around it. The boxes on a request's path keep the copies small.
+        Box::pin(self.route(request, visitor)).await.map_err(|problem| {
             if is_callback {
                 problem.header(
                     header::CONTENT_SECURITY_POLICY,
@@ -134,6 +135,6 @@ impl Gateway {
         let span =
             tracing::debug_span!("call", agent = %call.agent.spec.name, method = %request.method(), %client);
         let session = call.session_for(credential.as_ref(), &request);
-        Ok(call.serve(request, session).instrument(span).await)
+        Ok(Box::pin(call.serve(request, session)).instrument(span).await)
     }
 }

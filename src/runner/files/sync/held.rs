@@ -25,7 +25,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::{Barrier, exchange::Exchange, upload::Upload};
 
-/// The first size limit of a batch, and the steps in which its buffer grows.
+/// The first size limit of a batch, and the least room for a read.
 const BATCH_BYTES: usize = 128 << 10;
 const READ_BYTES: usize = 4 << 10;
 
@@ -52,6 +52,8 @@ pub(crate) struct Held<S> {
     end: Option<io::Result<()>>,
     waiting: Option<(Batch, BoxFuture<'static, Result<(), String>>)>,
     next: Batch,
+    /// The size of the last batch. The next one gets that much room at once, because growing a buffer copies it.
+    last_size: usize,
     has_read_end: bool,
     growth: Vec<SemaphorePermit<'static>>,
     exchange: Exchange,
@@ -67,6 +69,7 @@ impl<S> Held<S> {
             end: None,
             waiting: None,
             next: Batch::default(),
+            last_size: 0,
             has_read_end: false,
             growth: Vec::new(),
             exchange: Exchange::default(),
@@ -115,9 +118,12 @@ impl<S: AsyncRead + Unpin> Held<S> {
     fn read_ahead(&mut self, context: &mut Context<'_>) {
         while !self.has_read_end && self.next.bytes.len() < self.limit() {
             let room = self.limit() - self.next.bytes.len();
-            self.next.bytes.reserve(READ_BYTES.min(room));
+            let expected = self.last_size.saturating_sub(self.next.bytes.len());
+            self.next.bytes.reserve(expected.max(READ_BYTES).min(room));
             let mut buffer = (&mut self.next.bytes).limit(room);
             match poll_read_buf(Pin::new(&mut self.connection), context, &mut buffer) {
+                // An idle connection keeps no buffer.
+                Poll::Pending if self.next.bytes.is_empty() => return self.next.bytes = BytesMut::new(),
                 Poll::Pending => return,
                 Poll::Ready(Ok(1..)) => {}
                 Poll::Ready(end) => (self.next.end, self.has_read_end) = (Some(end.map(drop)), true),
@@ -145,6 +151,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
                     return Poll::Pending;
                 };
                 let mut batch = mem::take(&mut this.next);
+                this.last_size = batch.bytes.len();
                 // The batch was read first, so the check covers every write that came before it.
                 let is_saved = this.barrier.is_saved();
                 if is_saved || this.barrier.is_failing() && this.excuse(&mut batch) {
