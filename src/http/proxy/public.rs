@@ -180,9 +180,10 @@ impl PublicRequest {
     ) -> Result<Response, PublicFailure> {
         // A Unix socket has no port, but servers such as the MCP SDK for Python accept `localhost` only with one.
         let port = peer.port.unwrap_or(80);
-        let host = match self.is_local {
-            true => text(&format!("localhost:{port}")),
-            false => text(&self.host),
+        let host = if self.is_local {
+            text(&format!("localhost:{port}"))
+        } else {
+            text(&self.host)
         };
         self.headers.insert(header::HOST, host);
         let is_repeatable = self.method.is_safe() && self.body.is_end_stream();

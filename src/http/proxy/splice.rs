@@ -13,11 +13,16 @@ use tokio::{
 
 use super::{GATEWAY_IDLE, moved::Moved};
 
-/// The size of each direction's buffer. It follows the size of the reads, so that a bulk transfer needs few system calls.
+/// The first size of each direction's buffer.
 const BUFFER: usize = 16 << 10;
-const LARGEST_BUFFER: usize = 128 << 10;
 
-/// For a side to take one buffer.
+/// Its size once a read has filled it, so that a bulk transfer needs few system calls.
+const LARGE_BUFFER: usize = 64 << 10;
+
+/// How long an idle direction keeps its large buffer.
+const KEEP_LARGE: Duration = Duration::from_secs(1);
+
+/// The longest time in which a side may take no bytes.
 const STALLED: Duration = Duration::from_secs(120);
 
 /// Without a byte in either direction.
@@ -168,28 +173,37 @@ async fn carry(
 ) -> Result<(), Broke> {
     let (mut from, mut to, mut buffer) = (pin!(from), pin!(to), Vec::with_capacity(BUFFER));
     loop {
-        let size = from.read_buf(&mut buffer).await.map_err(Broke::Reading)?;
-        let written = async {
-            if size == 0 {
-                return to.shutdown().await;
-            }
-            to.write_all(&buffer).await?;
-            to.flush().await
-        };
-        let written = timeout(stalled, written).await;
-        written
-            .unwrap_or_else(|late| Err(late.into()))
-            .map_err(Broke::Writing)?;
-        if size == 0 {
-            return Ok(());
-        }
-        moved.record();
-        let capacity = (2 * size).next_power_of_two().clamp(BUFFER, LARGEST_BUFFER);
-        if capacity > buffer.capacity() || capacity < buffer.capacity() / 2 {
-            buffer = Vec::with_capacity(capacity);
+        if buffer.len() == BUFFER {
+            buffer.reserve_exact(LARGE_BUFFER - BUFFER);
         }
         buffer.clear();
+        let read = if buffer.capacity() == BUFFER {
+            from.read_buf(&mut buffer).await
+        } else if let Ok(read) = timeout(KEEP_LARGE, from.read_buf(&mut buffer)).await {
+            read
+        } else {
+            buffer = Vec::with_capacity(BUFFER);
+            continue;
+        };
+        if read.map_err(Broke::Reading)? == 0 {
+            return within(stalled, to.shutdown()).await;
+        }
+        let mut rest = buffer.as_slice();
+        while !rest.is_empty() {
+            if within(stalled, to.write_buf(&mut rest)).await? == 0 {
+                return Err(Broke::Writing(io::ErrorKind::WriteZero.into()));
+            }
+            moved.record();
+        }
+        within(stalled, to.flush()).await?;
     }
+}
+
+async fn within<T>(limit: Duration, write: impl Future<Output = io::Result<T>>) -> Result<T, Broke> {
+    let written = timeout(limit, write).await;
+    written
+        .unwrap_or_else(|late| Err(late.into()))
+        .map_err(Broke::Writing)
 }
 
 #[cfg(test)]
@@ -237,6 +251,17 @@ mod tests {
         let (_caller, target, task) = spliced();
         drop(target);
         assert_eq!(task.await.unwrap().unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_side_that_reads_slowly_is_not_given_up() {
+        let ((mut caller, near), (far, mut target)) = (duplex(1024), duplex(1 << 20));
+        target.write_all(&vec![0; 2 * LARGE_BUFFER]).await.unwrap();
+        tokio::spawn(splice(near, far));
+        for _ in 0..2 * LARGE_BUFFER / 1024 {
+            sleep(STALLED / 2).await;
+            caller.read_exact(&mut [0; 1024]).await.unwrap();
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -129,14 +129,15 @@ impl Upstream {
                 Problem::new(Code::OutcomeUnknown, why)
             })?;
         let mut response = Response::default();
-        // A small body arrives with its head, and then needs none of the timers and wrappers of a stream.
+        // A small body usually arrives with its head, and then needs none of the timers and wrappers of a stream.
         let is_small = body
             .size_hint()
             .exact()
             .is_some_and(|size| (1..=SMALL).contains(&size));
-        let first = match is_small {
-            true => poll_fn(|context| Poll::Ready(Pin::new(&mut body).poll_frame(context))).await,
-            false => Poll::Pending,
+        let first = if is_small {
+            poll_fn(|context| Poll::Ready(Pin::new(&mut body).poll_frame(context))).await
+        } else {
+            Poll::Pending
         };
         if body.is_end_stream() {
             release(self);

@@ -202,7 +202,7 @@ impl Gateway {
         }
     }
 
-    /// Runs a task on the manager's runtime. Connections that it opens are shared with the manager, and so must not be driven by
+    /// Runs a task on the manager's runtime. Connections that it opens are shared with the manager, and so must not depend on
     /// threads that a flood can keep busy. Returns `None` if the manager has stopped.
     async fn on_manager<T: Send + 'static>(
         &self,

@@ -30,7 +30,7 @@ use crate::{
     task::SpawnBoxed,
     wire::{
         self,
-        streams::{Limits, Mux, Role},
+        streams::{Limits, Mux, Role, TLS_BUFFER},
     },
 };
 
@@ -159,8 +159,7 @@ impl Dialer {
 
     async fn connect(&self, first: &FromRunner) -> Result<Arc<Mux>, SessionError> {
         let mut stream = dial(&self.address, self.tls.clone()).await?;
-        // The multiplexer bounds its batches itself. The default limit would split each of them into several system calls.
-        stream.get_mut().1.set_buffer_limit(None);
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
         let silent = |what, after| move |_| SessionError::Silent { what, after };
         timeout(WRITE, wire::write_frame(&mut stream, first, MAX_FRAME_BYTES))
             .await

@@ -110,10 +110,8 @@ pub async fn run(options: &Options) -> Result<()> {
 
 /// One figure for each route, and the gateway's ratios to the two proxies.
 async fn measure(stage: &Stage, options: &Options, row: Row) -> Result<Vec<Figure>> {
-    let (mb, turn) = (
-        usize::from(options.mb),
-        Duration::from_secs(options.seconds.into()),
-    );
+    let mb = usize::from(options.mb);
+    let turn = Duration::from_secs(options.seconds.into());
     let (what, unit, quantity) = match row {
         Row::Call => ("calls, 1 connection".into(), "/s", "rate"),
         Row::Calls => ("calls, 64 connections".into(), "/s", "rate"),

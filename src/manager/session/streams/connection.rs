@@ -25,7 +25,7 @@ use crate::{
     },
     wire::{
         self,
-        streams::{Limits, Mux, Role},
+        streams::{Limits, Mux, Role, TLS_BUFFER},
     },
 };
 
@@ -86,8 +86,7 @@ pub(in crate::session) async fn serve(
     } else {
         Duration::MAX
     };
-    // The multiplexer bounds its batches itself. The default limit would split each of them into several system calls.
-    stream.get_mut().1.set_buffer_limit(None);
+    stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER));
     let mux = Arc::new(Mux::new(stream, Role::Called, Limits { idle, ..LIMITS }));
     let session_closed = match &session {
         Some(session) => session.streams.fill(mux.clone()),

@@ -14,7 +14,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
@@ -25,8 +25,10 @@ use tokio_util::io::poll_read_buf;
 
 use super::{Barrier, exchange::Exchange, upload::Upload};
 
-/// The first size limit of a batch, and the least room for a read.
+/// The first size limit of a batch.
 const BATCH_BYTES: usize = 128 << 10;
+
+/// The least room for a read.
 const READ_BYTES: usize = 4 << 10;
 
 /// The limit doubles whenever a batch fills during a save, so that a download beside a writer needs few saves.
@@ -118,12 +120,19 @@ impl<S: AsyncRead + Unpin> Held<S> {
     fn read_ahead(&mut self, context: &mut Context<'_>) {
         while !self.has_read_end && self.next.bytes.len() < self.limit() {
             let room = self.limit() - self.next.bytes.len();
-            let expected = self.last_size.saturating_sub(self.next.bytes.len());
-            self.next.bytes.reserve(expected.max(READ_BYTES).min(room));
+            let expected = if self.next.bytes.is_empty() {
+                self.last_size
+            } else {
+                0
+            };
+            self.next.bytes.reserve((expected + READ_BYTES).min(room));
             let mut buffer = (&mut self.next.bytes).limit(room);
             match poll_read_buf(Pin::new(&mut self.connection), context, &mut buffer) {
-                // An idle connection keeps no buffer.
-                Poll::Pending if self.next.bytes.is_empty() => return self.next.bytes = BytesMut::new(),
+                Poll::Pending if self.next.bytes.is_empty() => {
+                    // An idle connection keeps no buffer.
+                    self.next.bytes = BytesMut::new();
+                    return;
+                }
                 Poll::Pending => return,
                 Poll::Ready(Ok(1..)) => {}
                 Poll::Ready(end) => (self.next.end, self.has_read_end) = (Some(end.map(drop)), true),
@@ -172,8 +181,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Held<S> {
             }
         }
         let size = this.released.len().min(buffer.remaining());
-        buffer.put_slice(&this.released[..size]);
-        this.released.advance(size);
+        // Unlike `advance`, this frees the batch with its last bytes.
+        buffer.put_slice(&this.released.split_to(size));
         Poll::Ready(Ok(()))
     }
 }

@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     io,
     pin::Pin,
-    sync::{Arc, PoisonError},
+    sync::{Arc, PoisonError, atomic::Ordering},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, sink},
     task::yield_now,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval, timeout, timeout_at},
 };
 use tokio_util::io::poll_read_buf;
 
@@ -37,7 +37,7 @@ const SILENT: Duration = Duration::from_secs(20);
 const FAREWELL: Duration = Duration::from_secs(1);
 
 /// Drops the writing half when the task ends or is dropped. Streams would otherwise keep the socket open.
-struct Disconnect(Arc<Shared>);
+pub(super) struct Disconnect(pub Arc<Shared>);
 
 impl Drop for Disconnect {
     fn drop(&mut self) {
@@ -45,8 +45,8 @@ impl Drop for Disconnect {
     }
 }
 
-pub(super) async fn run<T: AsyncRead + Unpin>(io: T, shared: Arc<Shared>, limits: Limits) {
-    let _disconnect = Disconnect(shared.clone());
+pub(super) async fn run<T: AsyncRead + Unpin>(io: T, disconnect: Disconnect, limits: Limits) {
+    let shared = disconnect.0.clone();
     let mut reader = Reader {
         io,
         buffer: BytesMut::new(),
@@ -95,7 +95,8 @@ impl<T: AsyncRead + Unpin> Reader<T> {
             let Ok(read) = timeout(SILENT, self.read_batch()).await else {
                 return ("the other side is unresponsive".into(), true);
             };
-            let size = self.buffer.len();
+            let is_full = self.buffer.len() >= BATCH;
+            let is_idle = self.buffer.len() == HEAD && self.buffer[0] == FrameKind::Alive as u8;
             // Frames that came before the end of the connection count.
             match self.take_all(shared) {
                 Ok(true) => {}
@@ -105,11 +106,11 @@ impl<T: AsyncRead + Unpin> Reader<T> {
             if let Err(why) = read {
                 return (why, false);
             }
-            if size >= BATCH {
+            if is_full {
                 // A fast connection is always ready, and would keep the readers of its streams from running.
                 yield_now().await;
-            } else if size == HEAD && self.buffer.is_empty() {
-                // An idle connection gets only `alive` frames, and needs no large buffer.
+            } else if is_idle {
+                // A connection that gets only `alive` frames needs no large buffer.
                 self.buffer = BytesMut::new();
             }
         }
@@ -198,19 +199,14 @@ async fn write_all(shared: &Shared, limits: Limits) {
             continue;
         }
         tokio::select! {
-            () = shared.send.notified() => {
-                // The other streams that are ready run first, so that their frames share one write. That costs a thread's wake-up.
-                if shared.with(|table| table.streams() > 1) {
-                    yield_now().await;
-                }
-            }
+            () = shared.send.notified() => gather(shared).await,
             _ = ticks.tick() => {
                 let mut woken = Vec::new();
                 shared.with(|table| table.tick(Instant::now(), &mut woken));
                 wake(woken);
                 shared.changed.notify_waiters();
                 output(shared, |output| {
-                    // Only a busy connection keeps a large buffer.
+                    // A connection that becomes idle must not keep a large buffer.
                     if output.is_idle() {
                         output.frames = BytesMut::new();
                     }
@@ -220,6 +216,14 @@ async fn write_all(shared: &Shared, limits: Limits) {
                 });
             }
         }
+    }
+}
+
+/// Lets the other streams that are ready run first, so that their frames share one write. A yield may wake another thread, so a
+/// single stream skips it.
+async fn gather(shared: &Shared) {
+    if shared.with(|table| table.streams() > 1) {
+        yield_now().await;
     }
 }
 
@@ -238,18 +242,44 @@ fn take_batch(shared: &Shared, output: &mut Output) -> Option<ConnectionEnd> {
 
 /// Writes all frames of the output. A correct other side always reads, because credit limits what it gets.
 async fn write(shared: &Shared) -> Result<(), String> {
+    let mut since = Instant::now();
     loop {
         let sent = poll_fn(|context| output(shared, |output| output.poll_send(context)));
-        match timeout(SILENT, sent).await {
-            Ok(sent) => return sent,
-            Err(_) if output(shared, |output| output.moved.elapsed() < SILENT) => {}
-            Err(_) => return Err("the other side has stopped reading".into()),
+        if let Ok(sent) = timeout_at(since + SILENT, sent).await {
+            return sent;
+        }
+        since = output(shared, |output| output.moved);
+        if since.elapsed() >= SILENT {
+            return Err("the other side has stopped reading".into());
         }
     }
 }
 
+/// Has the waiting frames sent by a task on the caller's runtime. All callers share one such task at a time.
+pub(super) fn spawn_send(shared: &Arc<Shared>) {
+    if shared.is_send_spawned.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let send = SpawnedSend(shared.clone());
+    tokio::spawn(async move {
+        gather(&send.0).await;
+        drop(send);
+    });
+}
+
+/// Sends when it is dropped, so that no frames are left behind by a runtime that stops.
+struct SpawnedSend(Arc<Shared>);
+
+impl Drop for SpawnedSend {
+    fn drop(&mut self) {
+        // This synchronizes with the callers that found the flag set, so their frames are in the table.
+        self.0.is_send_spawned.swap(false, Ordering::AcqRel);
+        send_here(&self.0);
+    }
+}
+
 /// Sends one batch from the caller's thread if that takes no waiting, and leaves the rest to the connection's task.
-pub(super) fn send_here(shared: &Shared) {
+fn send_here(shared: &Shared) {
     // If the output is not idle, the connection's task may be waiting for it, and a poll would replace that task's waker.
     let is_sent = shared.output.try_lock().is_ok_and(|mut output| {
         output.is_idle()

@@ -7,8 +7,11 @@ use tokio::{io::ReadBuf, time::Instant};
 
 use super::frame::{CHUNK, FrameKind, Head, MAX_CREDIT, ResetReason, Violation};
 
-/// Bytes that a stream takes from its writer before they are sent.
-pub(super) const UNSENT: usize = 8 * CHUNK;
+/// The bytes that a stream takes from its writer before they are sent.
+pub(super) const UNSENT: usize = 4 * CHUNK;
+
+/// The same while the stream has credit for them. The other side's limit on all windows bounds how many streams do.
+const UNSENT_WITH_CREDIT: usize = 8 * CHUNK;
 
 /// How far this side's direction has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,13 +159,10 @@ impl Flow {
         Some(Ok(()))
     }
 
-    /// Frees the buffers that are empty. A busy stream keeps them between two calls, because growing a buffer copies it.
+    /// Frees the unused part of the buffers. That waits for a tick, because growing a buffer again copies it.
     pub fn trim(&mut self) {
-        for buffer in [&mut self.received, &mut self.unsent] {
-            if buffer.is_empty() {
-                *buffer = VecDeque::new();
-            }
-        }
+        self.received.shrink_to_fit();
+        self.unsent.shrink_to_fit();
     }
 
     /// Gives the other side credit for what was read, once it is worth a frame, and widens the window from the
@@ -190,7 +190,8 @@ impl Flow {
             let ended = "this side has closed the stream for writing";
             return Some(Err(io::Error::new(io::ErrorKind::BrokenPipe, ended)));
         }
-        let room = UNSENT - self.unsent.len();
+        let limit = (self.allowance as usize).clamp(UNSENT, UNSENT_WITH_CREDIT);
+        let room = limit.saturating_sub(self.unsent.len());
         let taken = from.len().min(room);
         self.unsent.extend(&from[..taken]);
         (taken > 0 || from.is_empty()).then_some(Ok(taken))

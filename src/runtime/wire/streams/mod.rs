@@ -51,6 +51,9 @@ pub use self::{
     stream::Stream,
 };
 
+/// A limit for the send buffer of TLS below a [`Mux`]. With rustls's 64 KiB, the heads of a batch's frames would need a packet of their own.
+pub const TLS_BUFFER: usize = 72 << 10;
+
 /// Which side of a connection this is. Both may open streams; their ids are odd here and even there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -186,7 +189,8 @@ impl Mux {
         T: AsyncRead + AsyncWrite + Send + 'static,
     {
         let (reader, writer) = tokio::io::split(io);
-        let (table, mut output) = (Table::new(role, limits, Instant::now()), Output::new(writer));
+        let table = Table::new(role, limits, Instant::now());
+        let mut output = Output::new(writer);
         table.settings().put(&mut output.frames);
         let shared = Arc::new(Shared {
             table: Mutex::new(table),
@@ -196,7 +200,7 @@ impl Mux {
             changed: Notify::new(),
             gone: Notify::new(),
         });
-        tokio::spawn(driver::run(reader, shared.clone(), limits));
+        tokio::spawn(driver::run(reader, driver::Disconnect(shared.clone()), limits));
         Self { shared }
     }
 

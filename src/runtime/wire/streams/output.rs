@@ -59,7 +59,8 @@ impl Output {
             if ready!(poll_write_buf(self.io.as_mut(), context, &mut self.frames))? == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            (self.is_unflushed, self.moved) = (true, Instant::now());
+            self.is_unflushed = true;
+            self.moved = Instant::now();
         }
         if self.is_unflushed {
             ready!(self.io.as_mut().poll_flush(context))?;

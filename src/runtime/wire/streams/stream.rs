@@ -3,7 +3,7 @@
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -50,23 +50,10 @@ impl Stream {
     }
 
     /// Lets the runtime that uses this stream write its frames to the connection. On another runtime than the connection's, that
-    /// saves a wake-up between threads for each message. The other streams never wait for that runtime, however busy it is.
+    /// saves a wake-up between threads for each message. However busy that runtime is, the other streams wait
+    /// only for a write that it has begun.
     pub fn send_from_own_thread(&mut self) {
         self.sends_itself = true;
-    }
-
-    /// Has the connection's waiting frames sent.
-    fn send(&self) {
-        if !self.sends_itself {
-            self.shared.send.notify_one();
-        } else if !self.shared.is_send_spawned.swap(true, Ordering::AcqRel) {
-            let shared = self.shared.clone();
-            // The task is queued behind those that are ready, so their frames share one write.
-            tokio::spawn(async move {
-                shared.is_send_spawned.swap(false, Ordering::AcqRel);
-                driver::send_here(&shared);
-            });
-        }
     }
 
     /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
@@ -126,8 +113,10 @@ impl Stream {
             });
             (done, table.has_news())
         });
-        if has_news {
-            self.send();
+        if has_news && self.sends_itself {
+            driver::spawn_send(&self.shared);
+        } else if has_news {
+            self.shared.send.notify_one();
         }
         match done {
             Some(done) => Poll::Ready(done),

@@ -285,7 +285,7 @@ impl Table {
         }
     }
 
-    /// Frees empty buffers, resets idle streams, and closes the connection if it has had no streams for too long.
+    /// Trims buffers, resets idle streams, and closes the connection if it has had no streams for too long.
     pub fn tick(&mut self, now: Instant, woken: &mut Vec<Waker>) {
         self.flows.values_mut().for_each(Flow::trim);
         let limit = self.limits.stream_idle;

@@ -275,3 +275,21 @@ async fn a_side_that_is_silent_or_takes_nothing_is_given_up() {
     tokio::time::sleep(Duration::from_secs(5_000)).await;
     assert!(near.ended().is_none() && far.ended().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_counts_from_the_last_byte_that_was_taken() {
+    let (near, mut far) = duplex(100);
+    let mux = Mux::new(near, Role::Called, LIMITS);
+    far.write_all(&encoded(&[SETTINGS])).await.unwrap();
+    let mut stream = mux.open("x").await.unwrap();
+    stream.write_all(&[1; 900]).await.unwrap();
+    let alive = encoded(&[(FrameKind::Alive, 0, 0, b"")]);
+    for second in (2..30).step_by(3) {
+        tokio::time::sleep(Duration::from_secs(if second == 2 { 2 } else { 3 })).await;
+        assert_eq!(mux.ended().is_some(), second > 25, "after {second} s");
+        _ = far.write_all(&alive).await;
+        if second == 5 {
+            far.read_exact(&mut [0; 50]).await.unwrap();
+        }
+    }
+}
