@@ -78,7 +78,7 @@ def filter_case(context, case):
         return True
     query, body = case.query or {}, case.body
     # A list has given `continue` out, or it is none; a stream has no pages; and conditions exclude each other.
-    pages = "continue" in query or "watch" in query and {"limit", "newest"} & query.keys()
+    pages = "continue" in query or "watch" in query and {"limit", "newest", "before"} & query.keys()
     conditions = {"If-Match", "If-None-Match"} <= (case.headers or {}).keys()
     # With bits of a host in it a network is none.
     cidrs = body.get("cidrs") if isinstance(body, dict) else None

@@ -148,7 +148,8 @@ fn subject(id: &str) -> Option<Subject> {
         EventSearch,
         ("object" = Option<Name>, Query, description = "only events about objects with this name or id"),
         ("watch" = Option<bool>, Query, description = "stream events, starting after `Last-Event-ID` or `after`, or from now \
-            if neither is set; `bookmark` events report the starting position, and the current position while idle"),
+            if neither is set; `bookmark` events report the starting position, and the current position while idle; \
+            it cannot be combined with `before`, `newest`, `limit` or `continue`"),
         InNamespace, Fresh,
         Paged,
         LastEvent,
