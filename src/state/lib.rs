@@ -77,7 +77,7 @@ pub use self::access::namespaces::grants::Excess;
 pub use self::access::namespaces::reads::{Captured, Captures};
 pub use self::agents::fit;
 pub(crate) use self::agents::shared_memory::MemoryGroup;
-pub use self::checkpoints::folds::DueFold;
+pub use self::checkpoints::{folds::DueFold, lost_blobs::SeenLosses};
 pub use self::cluster::limits::{Limit, LimitUsage};
 pub use self::cluster::quota::{
     MAX_AGENTS, MAX_CONFIG_TOTAL_BYTES, MAX_CONTAINER_TOTAL_BYTES, MAX_CONTAINERS, MAX_ENGINES, MAX_JOINED,

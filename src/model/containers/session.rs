@@ -350,6 +350,8 @@ pub enum FromManager {
         placement: PlacementId,
         files: Box<FilesPolicy>,
     },
+    /// No manager has an intact copy of the placement's latest save, so its runner must send all files again.
+    SaveLost { placement: PlacementId },
 }
 
 /// A placement that a container shall have.

@@ -23,6 +23,8 @@ pub(crate) struct Assignment {
     pub is_muted: AtomicBool,
     /// Set from a job's exit with 0 until its files are saved. Its reports then tell the managers not to start it again.
     pub has_unsaved_success: AtomicBool,
+    /// Set when the managers report that they have lost the latest save, until the next attempt to save takes note.
+    pub is_save_lost: AtomicBool,
 }
 
 impl Assignment {

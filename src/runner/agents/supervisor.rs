@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 
@@ -49,6 +49,7 @@ pub(crate) struct Supervisor {
 struct PlacementTask {
     replica: ReplicaId,
     orders: watch::Sender<DesiredPlacement>,
+    assignment: Weak<Assignment>,
     task: JoinHandle<()>,
 }
 
@@ -182,6 +183,14 @@ impl Supervisor {
         self.carried.insert(placement, files);
     }
 
+    /// Makes a placement ask the managers for its latest save, which they have lost.
+    pub(crate) fn report_lost_save(&self, placement: PlacementId) {
+        let held = self.placements.get(&placement);
+        if let Some(assignment) = held.and_then(|held| held.assignment.upgrade()) {
+            assignment.is_save_lost.store(true, Ordering::Relaxed);
+        }
+    }
+
     fn order(&mut self, (assignment, spec, inputs, checkpoint): Listed) {
         let want = match (assignment.role, spec.handover) {
             _ if !assignment.run => TargetState::Stop,
@@ -221,7 +230,9 @@ impl Supervisor {
             context: self.context.clone(),
             is_muted: false.into(),
             has_unsaved_success: false.into(),
+            is_save_lost: false.into(),
         });
+        let weak = Arc::downgrade(&assignment);
         let actor = Actor {
             files: ReplicaFiles::new(&assignment),
             assignment,
@@ -234,6 +245,7 @@ impl Supervisor {
         let held = PlacementTask {
             replica,
             orders,
+            assignment: weak,
             task,
         };
         self.placements.insert(id, held);

@@ -3,11 +3,29 @@
 //! The leader records each loss once. It is reported until a copy reappears, or until the checkpoints and messages that
 //! need the blob are deleted.
 
+use imbl::{OrdMap, ordmap::DiffItem};
+
 use crate::{
     Decision, State,
     command::Outcome,
-    model::{BlobId, BlobOwner, EventType, Subject},
+    model::{BlobId, BlobOwner, EventType, ReplicaId, Revision, Subject, Timestamp},
 };
+
+/// The recorded losses that a reader of the state has already seen.
+#[derive(Debug, Default)]
+pub struct SeenLosses(OrdMap<BlobId, Timestamp>);
+
+impl SeenLosses {
+    /// Returns whether a loss was recorded since the previous call. It takes no time while the records stay the same.
+    pub fn catch_up(&mut self, state: &State) -> bool {
+        if state.lost_blobs.is_empty() && self.0.is_empty() || self.0.ptr_eq(&state.lost_blobs) {
+            return false;
+        }
+        let seen = std::mem::replace(&mut self.0, state.lost_blobs.clone());
+        seen.diff(&self.0)
+            .any(|change| !matches!(change, DiffItem::Remove(..)))
+    }
+}
 
 impl State {
     pub(crate) fn record_losses(&mut self, lost: &[(BlobId, BlobOwner)], cleared: &[BlobId]) -> Decision {
@@ -47,6 +65,16 @@ impl State {
     /// Whether a blob is recorded as lost.
     pub fn is_blob_lost(&self, id: BlobId) -> bool {
         self.lost_blobs.contains_key(&id)
+    }
+
+    /// Whether an incremental save needs a blob that is recorded as lost.
+    pub fn is_save_lost(&self, replica: ReplicaId, version: Revision) -> bool {
+        !self.lost_blobs.is_empty()
+            && self.chain_with(replica, version).is_some_and(|chain| {
+                chain
+                    .segments(version)
+                    .any(|segment| self.is_blob_lost(segment.blob.id))
+            })
     }
 
     /// The objects that need the `wanted` blobs. This scans all checkpoints, bundles and messages.

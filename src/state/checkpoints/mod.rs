@@ -8,7 +8,7 @@ pub(super) mod going_back;
 mod history;
 mod holders;
 pub(super) mod inline;
-mod lost_blobs;
+pub(crate) mod lost_blobs;
 mod reboots;
 mod relays;
 mod restore;

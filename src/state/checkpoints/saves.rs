@@ -206,13 +206,10 @@ impl State {
 
     /// Whether a delta can follow the latest checkpoint. If not, the runner sends all files, which also replaces lost data.
     pub fn takes_delta(&self, replica: ReplicaId) -> bool {
-        let chain = self
-            .checkpoint(replica)
-            .and_then(|latest| self.chain(replica, latest.version));
-        chain.is_some_and(|chain| {
-            let is_lost = |segment: Segment| self.is_blob_lost(segment.blob.id);
-            chain.deltas.len() < MAX_DELTAS
-                && (self.lost_blobs.is_empty() || !chain.segments(Revision::MAX).any(is_lost))
+        self.checkpoint(replica).is_some_and(|latest| {
+            self.chain(replica, latest.version)
+                .is_some_and(|chain| chain.deltas.len() < MAX_DELTAS)
+                && !self.is_save_lost(replica, latest.version)
         })
     }
 
@@ -363,6 +360,12 @@ impl State {
     /// The segments of an incremental save. One that was replaced stays readable until it is folded, so that a client can list the
     /// checkpoints of a busy replica and then download the latest one.
     pub fn save_segments(&self, replica: ReplicaId, version: Revision) -> Option<Vec<SaveSegment>> {
+        let chain = self.chain_with(replica, version)?;
+        Some(self.with_inline_bytes(replica, chain.segments(version)))
+    }
+
+    /// The chain of a save, or the one that has replaced it and still has its deltas.
+    pub(super) fn chain_with(&self, replica: ReplicaId, version: Revision) -> Option<&Arc<Chain>> {
         let chains = &self.saves.get(&replica)?.chains;
         let has_replaced = |chain: &&Arc<Chain>| {
             chain
@@ -370,10 +373,9 @@ impl State {
                 .iter()
                 .any(|one| one.version == version && one.is_replaced)
         };
-        let chain = chains
+        chains
             .get(&version)
-            .or_else(|| chains.values().find(has_replaced))?;
-        Some(self.with_inline_bytes(replica, chain.segments(version)))
+            .or_else(|| chains.values().find(has_replaced))
     }
 
     /// Whether only a runner of version 0.4 or later can restore the checkpoint that a replica would start from.

@@ -32,6 +32,10 @@ async fn inside(stage: &Stage, script: &str) -> String {
 
 async fn write_and_save(stage: &Stage, text: &str) {
     inside(stage, &format!("printf {text} >notes")).await;
+    await_saved(stage, text).await;
+}
+
+async fn await_saved(stage: &Stage, text: &str) {
     let is_saved = async || {
         String::from_utf8_lossy(&stage.fed("agent checkpoint get app", b"").await.stdout).contains(text)
     };
@@ -160,9 +164,32 @@ async fn a_running_replica_replaces_a_save_that_the_managers_have_lost() {
     let stage = deployed(Stage::with_processes(&[]).await).await;
     write_and_save(&stage, "thursday").await;
     damage(&stage, &[0, 1, 2], "thursday").await;
-    stage.needs_attention("data_lost", "").await;
+    // The download finds the damage. The replica neither writes nor stops, so nothing else makes it save.
+    await_saved(&stage, "thursday").await;
+    assert!(
+        stage
+            .ok("events --object app")
+            .await
+            .contains("is lost on all managers")
+    );
     pause(&stage).await;
     stage.ok("agent resume app --wait").await;
+    assert_eq!(inside(&stage, "cat notes").await, "thursday");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_does_not_wait_for_a_save_that_the_managers_have_lost() {
+    let mut stage = deployed(Stage::with_processes(&[]).await).await;
+    inside(&stage, "printf thursday >notes").await;
+    // The save at an exit stays in the history when a later one follows it.
+    stage.ok("agent restart app --wait").await;
+    let origin = stage.running("app").await.replicas[0].container;
+    stage.add_process("b").await;
+    damage(&stage, &[0, 1, 2], "thursday").await;
+    stage.ok("agent migrate app").await;
+    stage
+        .until("app", |app| app.replicas[0].container != origin)
+        .await;
     assert_eq!(inside(&stage, "cat notes").await, "thursday");
 }
 

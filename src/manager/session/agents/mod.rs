@@ -2,6 +2,7 @@
 
 pub(super) mod desired;
 pub(super) mod list;
+pub(super) mod lost_saves;
 pub(super) mod report_window;
 pub(super) mod reports;
 pub(super) mod results;

@@ -61,11 +61,12 @@ pub(super) async fn read(
         // An older state could name segments that have been folded and deleted.
         let state = core.consensus.read().await.map_err(failed)?;
         let replica = replica_of(&state, author, placement)?;
-        let segments = state.save_segments(replica, version);
-        StoredSave::open(
-            &core.blobs,
-            segments.ok_or(CallResponse::Latest(state.checkpoint(replica)))?,
-        )
+        let latest = state.checkpoint(replica);
+        // A lost save may stay in the history. The target of a move must not wait for it once the replica has saved again.
+        let is_superseded =
+            latest.is_some_and(|latest| latest.version != version) && state.is_save_lost(replica, version);
+        let segments = state.save_segments(replica, version).filter(|_| !is_superseded);
+        StoredSave::open(&core.blobs, segments.ok_or(CallResponse::Latest(latest))?)
     };
     let bytes_follow = CallResponse::Bytes { offset: 0 };
     say(stream, &bytes_follow).await?;

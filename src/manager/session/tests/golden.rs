@@ -113,6 +113,7 @@ fn of_manager(frame: &FromManager) -> &'static str {
         FromManager::Managers { .. } => "managers",
         FromManager::Telemetry(_) => "telemetry",
         FromManager::CarryOver { .. } => "carry-over",
+        FromManager::SaveLost { .. } => "save-lost",
     }
 }
 
@@ -290,6 +291,9 @@ fn frames_of_managers_stay_as_they_were_written() {
         FromManager::CarryOver {
             placement: PlacementId(3),
             files: Box::default(),
+        },
+        FromManager::SaveLost {
+            placement: PlacementId(3),
         },
     ];
     let named = frames.into_iter().map(|frame| (of_manager(&frame), frame));

@@ -320,6 +320,12 @@ impl<'a> Session<'a> {
                 }
                 Ok(())
             }
+            FromManager::SaveLost { placement } => {
+                if let Some(supervisor) = &self.runner.supervisor {
+                    supervisor.report_lost_save(placement);
+                }
+                Ok(())
+            }
             FromManager::OutputAck => {
                 self.output.acknowledge();
                 Ok(())

@@ -28,9 +28,6 @@ use crate::{
     save_format::Tree,
 };
 
-/// How often the managers are asked whether they still have the latest save. An idle replica would not notice its loss otherwise.
-const ASK_LOSS_EVERY: Duration = Duration::from_secs(600);
-
 /// The rest after a cut is twice as long as the cut, up to this. It leaves most of a processor to a program with large files.
 const MAX_REST: Duration = Duration::from_secs(2);
 
@@ -39,8 +36,8 @@ const MAX_REST: Duration = Duration::from_secs(2);
 pub(crate) struct Saver {
     /// Set until the managers have been told that the directory was restored.
     pub(super) restore: Option<u64>,
-    /// When the managers last confirmed that the directory is open.
-    pub(super) opened: Option<Instant>,
+    /// Whether the managers have confirmed that the directory is open, and `base` is what they said or accepted since.
+    pub(super) is_open: bool,
     /// The latest checkpoint, and whether the next save is a delta on top of it.
     pub(super) base: (Option<Checkpoint>, bool),
     /// The directory's parent, and the changes since `base`.
@@ -121,16 +118,11 @@ impl Saver {
 
     /// Prepares for the next process in the same directory.
     pub(crate) fn reuse(&mut self, is_same_epoch: bool) {
-        self.opened = None;
+        self.is_open = false;
         self.located = None;
         if !is_same_epoch {
             (self.tracked, self.pending) = (None, None);
         }
-    }
-
-    /// Whether it is time to open the directory again.
-    pub(crate) fn must_open(&self) -> bool {
-        self.opened.is_none_or(|at| at.elapsed() >= ASK_LOSS_EVERY)
     }
 
     /// Whether an attempt may find anything to save.

@@ -1,6 +1,11 @@
 //! Decides when the state directory of a placement is saved: as it changes, and after each exit. Reports saves that fail or lag.
 
-use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::Mutex,
@@ -148,11 +153,17 @@ impl Schedule {
             self.report_lag();
         }
         let is_due = self.status.barrier().is_awaited() || since_last >= interval && saver.is_due(shims);
-        if !is_due && saver.must_open() {
+        if !is_due && self.must_open(&mut saver) {
             // The next tick tries again, and so does a save, which reports the failure.
             let _ = timeout(SAVED_WITHIN, self.sender.open_directory(&mut saver, order)).await;
         }
         is_due
+    }
+
+    /// Whether the managers must be asked for the latest save. If they have lost it, their answer starts a save of all files.
+    fn must_open(&self, saver: &mut Saver) -> bool {
+        saver.is_open &= !self.assignment.is_save_lost.swap(false, Ordering::Relaxed);
+        !saver.is_open
     }
 
     /// Reports a long lag, unless its cause is reported already.
@@ -310,7 +321,7 @@ impl Schedule {
         let Some((parent, marker)) = self.locate(&mut saver, order, shims.is_some()).await? else {
             return Ok(true);
         };
-        if saver.must_open() {
+        if self.must_open(&mut saver) {
             self.sender.open_directory(&mut saver, order).await?;
         }
         let (barrier, is_last) = (self.status.barrier(), shims.is_none());

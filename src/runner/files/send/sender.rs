@@ -1,6 +1,6 @@
 //! One attempt to save a directory: opens it on the managers, takes a cut, and sends the delta.
 
-use std::{io, sync::Arc, time::Instant};
+use std::{io, sync::Arc};
 
 use tokio::sync::OwnedMutexGuard;
 
@@ -61,7 +61,7 @@ impl Sender {
         self.status.set_latest(latest);
         saver.rebase(latest, takes_delta);
         saver.restore = None;
-        saver.opened = Some(Instant::now());
+        saver.is_open = true;
         Ok(())
     }
 
@@ -121,7 +121,7 @@ impl Sender {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => saver.base.1 = false,
                 Err(error) => {
                     // The save may have been replaced, or be recorded as lost by the next attempt.
-                    saver.opened = None;
+                    saver.is_open = false;
                     return Err(SaveError::temporary(error_chain(&error)));
                 }
             }
@@ -171,7 +171,7 @@ impl Sender {
                 )
             }
             Ok(CallResponse::Opened { .. }) => {
-                (saver.opened, saver.tracked, saver.pending) = (None, None, None);
+                (saver.is_open, saver.tracked, saver.pending) = (false, None, None);
                 Err(SaveError::temporary(
                     "the latest checkpoint has changed, or is damaged".into(),
                 ))

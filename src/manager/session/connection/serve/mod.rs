@@ -31,7 +31,7 @@ use crate::{
             certificates::{self, CertificateRenewal},
             proposer::RunnerProposer,
         },
-        agents::{desired, list::Lists, reports::Reports},
+        agents::{desired, list::Lists, lost_saves::LostSaves, reports::Reports},
         containers::{
             host_info::{self, PendingHostInfo},
             takeover::TakeoverCheck,
@@ -76,6 +76,7 @@ pub(in crate::session) struct Session<'a> {
     /// The lease that the runner goes by.
     lease: Duration,
     lists: Lists,
+    lost_saves: LostSaves,
     managers: watch::Receiver<Vec<String>>,
     heard: Instant,
     /// Bytes that were read so far.
@@ -104,6 +105,7 @@ impl<'a> Session<'a> {
             handle,
             author,
             lists: Lists::default(),
+            lost_saves: LostSaves::default(),
             managers: core.managers.subscribe(),
             terms,
             channel,
@@ -292,6 +294,13 @@ impl<'a> Session<'a> {
             && let Some(frame) = self.lists.next()
         {
             self.push(&frame)?;
+        }
+        // The runner must know the placement first.
+        if self.lists.begun() && !self.lists.under_way() {
+            let frames = self
+                .lost_saves
+                .frames(&self.core.consensus.objects(), self.handle.container);
+            frames.iter().try_for_each(|frame| self.push(frame))?;
         }
         let signs = self.core.keyring.ca().fingerprint();
         if self.terms.ca != Some(signs) {
