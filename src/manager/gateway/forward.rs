@@ -352,12 +352,11 @@ impl Call {
                 () = streams.cut_off() => Err(ProxyError::NoStream(CUT_OFF.into())),
             }
         };
-        let mut stream = match self.gateway.on_manager(opened).await.ok_or_else(lost)? {
+        let stream = match self.gateway.on_manager(opened).await.ok_or_else(lost)? {
             // Connections that other callers have left idle take the room. The next attempt finds it free.
             Err(ProxyError::Full(why)) if self.gateway.pool.close_idle(id) => Err(ProxyError::NoStream(why)),
             opened => opened,
         }?;
-        stream.send_from_own_thread();
         let until = self.while_allowed(destination.clone(), id, on_stop);
         let upstream = Upstream::over(stream, until).await.map_err(|_| lost())?;
         Ok((upstream, Instant::now()))

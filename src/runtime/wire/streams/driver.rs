@@ -2,26 +2,23 @@
 
 use std::{
     future::poll_fn,
-    io,
     pin::Pin,
-    sync::{Arc, PoisonError, atomic::Ordering},
-    task::{Context, Poll, Waker},
+    sync::Arc,
+    task::{Poll, Waker},
     time::Duration,
 };
 
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, sink},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf},
     task::yield_now,
-    time::{Instant, MissedTickBehavior, interval, timeout, timeout_at},
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::io::poll_read_buf;
 
 use super::{
     Limits, Shared,
     frame::{CHUNK, FrameKind, HEAD, Head, MAX_REASON},
-    output::Output,
-    table::ConnectionEnd,
 };
 
 /// The approximate number of bytes that are read or written at a time.
@@ -36,23 +33,14 @@ const SILENT: Duration = Duration::from_secs(20);
 /// For the last word to go out, and for the other side to close after it.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Drops the writing half when the task ends or is dropped. Streams would otherwise keep the socket open.
-pub(super) struct Disconnect(pub Arc<Shared>);
-
-impl Drop for Disconnect {
-    fn drop(&mut self) {
-        output(&self.0, |output| *output = Output::new(sink()));
-    }
-}
-
-pub(super) async fn run<T: AsyncRead + Unpin>(io: T, disconnect: Disconnect, limits: Limits) {
-    let shared = disconnect.0.clone();
+pub(super) async fn run<T: AsyncRead + AsyncWrite>(io: T, shared: Arc<Shared>, limits: Limits) {
+    let (reader, mut writer) = tokio::io::split(io);
     let mut reader = Reader {
-        io,
+        io: reader,
         buffer: BytesMut::new(),
     };
     {
-        let writing = write_all(&shared, limits);
+        let writing = write_all(&mut writer, &shared, limits);
         tokio::pin!(writing);
         tokio::select! {
             (reason, tell) = reader.read_all(&shared) => {
@@ -64,19 +52,15 @@ pub(super) async fn run<T: AsyncRead + Unpin>(io: T, disconnect: Disconnect, lim
         }
     }
     let _ = timeout(FAREWELL, async {
-        poll_fn(|context| output(&shared, |output| output.poll_shutdown(context))).await?;
+        writer.shutdown().await?;
         // Bytes that arrive after a close would make the system take back what was just sent.
         while reader.io.read_buf(&mut reader.buffer).await? > 0 {
             reader.buffer.clear();
         }
-        Ok::<_, io::Error>(())
+        Ok::<_, std::io::Error>(())
     })
     .await;
     shared.gone.notify_one();
-}
-
-fn output<T>(shared: &Shared, act: impl FnOnce(&mut Output) -> T) -> T {
-    act(&mut shared.output.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 fn wake(woken: Vec<Waker>) {
@@ -174,23 +158,36 @@ impl<T: AsyncRead + Unpin> Reader<T> {
 }
 
 /// Writes until the connection is over, and the reason for it if the other side is to be told.
-async fn write_all(shared: &Shared, limits: Limits) {
+async fn write_all<T: AsyncWrite>(writer: &mut WriteHalf<T>, shared: &Shared, limits: Limits) {
+    let mut out = BytesMut::new();
+    shared.with(|table| table.settings().put(&mut out));
     let often = limits.idle.min(limits.stream_idle).min(ALIVE) / 4;
     let mut ticks = interval(often.max(Duration::from_millis(1)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sent = Instant::now();
     loop {
-        let end = output(shared, |output| {
-            let end = take_batch(shared, output);
-            if let Some(end) = end.as_ref().filter(|end| end.tell) {
-                // A character has four bytes at most.
-                let reason: String = end.reason.chars().take(MAX_REASON / 4).collect();
-                Head::new(FrameKind::Close, 0, reason.len() as u32).put(&mut output.frames);
-                output.frames.put_slice(reason.as_bytes());
+        let mut woken = Vec::new();
+        let end = shared.with(|table| match table.ended() {
+            Some(end) => Some(end.clone()),
+            None => {
+                table.send(&mut out, BATCH, Instant::now(), &mut woken);
+                None
             }
-            end
         });
-        if let Err(why) = write(shared).await {
-            return shared.close(&why, false);
+        wake(woken);
+        if let Some(end) = &end
+            && end.tell
+        {
+            // A character has four bytes at most.
+            let reason: String = end.reason.chars().take(MAX_REASON / 4).collect();
+            Head::new(FrameKind::Close, 0, reason.len() as u32).put(&mut out);
+            out.put_slice(reason.as_bytes());
+        }
+        if !out.is_empty() {
+            if let Err(why) = write(writer, &mut out).await {
+                return shared.close(&why, false);
+            }
+            sent = Instant::now();
         }
         if end.is_some() {
             return;
@@ -205,15 +202,11 @@ async fn write_all(shared: &Shared, limits: Limits) {
                 shared.with(|table| table.tick(Instant::now(), &mut woken));
                 wake(woken);
                 shared.changed.notify_waiters();
-                output(shared, |output| {
-                    // A connection that becomes idle must not keep a large buffer.
-                    if output.is_idle() {
-                        output.frames = BytesMut::new();
-                    }
-                    if output.moved.elapsed() >= ALIVE {
-                        Head::new(FrameKind::Alive, 0, 0).put(&mut output.frames);
-                    }
-                });
+                // A connection that becomes idle must not keep a large buffer.
+                out = BytesMut::new();
+                if sent.elapsed() >= ALIVE {
+                    Head::new(FrameKind::Alive, 0, 0).put(&mut out);
+                }
             }
         }
     }
@@ -227,66 +220,18 @@ async fn gather(shared: &Shared) {
     }
 }
 
-/// Moves frames from the table to the output, unless the connection has ended. The output's lock keeps the batches in order.
-fn take_batch(shared: &Shared, output: &mut Output) -> Option<ConnectionEnd> {
-    let mut woken = Vec::new();
-    let end = shared.with(|table| {
-        if table.ended().is_none() {
-            table.send(&mut output.frames, BATCH, Instant::now(), &mut woken);
-        }
-        table.ended().cloned()
-    });
-    wake(woken);
-    end
-}
-
-/// Writes all frames of the output. A correct other side always reads, because credit limits what it gets.
-async fn write(shared: &Shared) -> Result<(), String> {
-    let mut since = Instant::now();
-    loop {
-        let sent = poll_fn(|context| output(shared, |output| output.poll_send(context)));
-        if let Ok(sent) = timeout_at(since + SILENT, sent).await {
-            return sent;
-        }
-        since = output(shared, |output| output.moved);
-        if since.elapsed() >= SILENT {
-            return Err("the other side has stopped reading".into());
+/// Writes and flushes all of `out`. A correct other side always reads, because credit limits what it gets.
+async fn write<T: AsyncWrite>(writer: &mut WriteHalf<T>, out: &mut BytesMut) -> Result<(), String> {
+    while !out.is_empty() {
+        match timeout(SILENT, writer.write_buf(out)).await {
+            Ok(Ok(1..)) => {}
+            Ok(Ok(0)) => return Err("the connection accepts no more data".into()),
+            Ok(Err(error)) => return Err(format!("the connection failed: {error}")),
+            Err(_) => return Err("the other side has stopped reading".into()),
         }
     }
-}
-
-/// Has the waiting frames sent by a task on the caller's runtime. All callers share one such task at a time.
-pub(super) fn spawn_send(shared: &Arc<Shared>) {
-    if shared.is_send_spawned.swap(true, Ordering::AcqRel) {
-        return;
-    }
-    let send = SpawnedSend(shared.clone());
-    tokio::spawn(async move {
-        gather(&send.0).await;
-        drop(send);
-    });
-}
-
-/// Sends when it is dropped, so that no frames are left behind by a runtime that stops.
-struct SpawnedSend(Arc<Shared>);
-
-impl Drop for SpawnedSend {
-    fn drop(&mut self) {
-        // This synchronizes with the callers that found the flag set, so their frames are in the table.
-        self.0.is_send_spawned.swap(false, Ordering::AcqRel);
-        send_here(&self.0);
-    }
-}
-
-/// Sends one batch from the caller's thread if that takes no waiting, and leaves the rest to the connection's task.
-fn send_here(shared: &Shared) {
-    // If the output is not idle, the connection's task may be waiting for it, and a poll would replace that task's waker.
-    let is_sent = shared.output.try_lock().is_ok_and(|mut output| {
-        output.is_idle()
-            && take_batch(shared, &mut output).is_none()
-            && output.poll_send(&mut Context::from_waker(Waker::noop())) == Poll::Ready(Ok(()))
-    });
-    if !is_sent || shared.with(|table| table.has_news()) {
-        shared.send.notify_one();
+    match timeout(SILENT, writer.flush()).await {
+        Ok(flushed) => flushed.map_err(|error| format!("the connection failed: {error}")),
+        Err(_) => Err("the other side has stopped reading".into()),
     }
 }

@@ -25,7 +25,6 @@ mod flow;
 mod frame;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod output;
 mod stream;
 mod table;
 #[cfg(test)]
@@ -33,7 +32,7 @@ mod tests;
 
 use std::{
     future::Future,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -45,7 +44,7 @@ use tokio::{
     time::Instant,
 };
 
-use self::{frame::ResetReason, output::Output, table::Table};
+use self::{frame::ResetReason, table::Table};
 pub use self::{
     frame::{MAX_HEADER_BYTES, Violation},
     stream::Stream,
@@ -134,10 +133,6 @@ pub enum StreamError {
 #[derive(Debug)]
 struct Shared {
     table: Mutex<Table>,
-    /// Locked before the table.
-    output: Mutex<Output>,
-    /// Whether a task is about to send for the streams that use [`Stream::send_from_own_thread`].
-    is_send_spawned: AtomicBool,
     /// There is something to send, or the connection is over.
     send: Notify,
     /// A stream was opened by the other side, its settings arrived, or the connection is over.
@@ -188,19 +183,13 @@ impl Mux {
     where
         T: AsyncRead + AsyncWrite + Send + 'static,
     {
-        let (reader, writer) = tokio::io::split(io);
-        let table = Table::new(role, limits, Instant::now());
-        let mut output = Output::new(writer);
-        table.settings().put(&mut output.frames);
         let shared = Arc::new(Shared {
-            table: Mutex::new(table),
-            output: Mutex::new(output),
-            is_send_spawned: AtomicBool::new(false),
+            table: Mutex::new(Table::new(role, limits, Instant::now())),
             send: Notify::new(),
             changed: Notify::new(),
             gone: Notify::new(),
         });
-        tokio::spawn(driver::run(reader, driver::Disconnect(shared.clone()), limits));
+        tokio::spawn(driver::run(io, shared.clone(), limits));
         Self { shared }
     }
 

@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::{Shared, driver, flow::Flow, frame::ResetReason};
+use super::{Shared, flow::Flow, frame::ResetReason};
 
 /// The time between two checks of whether a stream is still open.
 const CHECK: Duration = Duration::from_secs(10);
@@ -30,7 +30,6 @@ const LINGER: Duration = Duration::from_secs(120);
 pub struct Stream {
     shared: Arc<Shared>,
     id: u32,
-    sends_itself: bool,
     _tracked: Option<TaskTrackerToken>,
 }
 
@@ -39,7 +38,6 @@ impl Stream {
         Self {
             shared,
             id,
-            sends_itself: false,
             _tracked: None,
         }
     }
@@ -47,13 +45,6 @@ impl Stream {
     /// Makes a tracker wait until this stream is dropped.
     pub fn track(&mut self, token: TaskTrackerToken) {
         self._tracked = Some(token);
-    }
-
-    /// Lets the runtime that uses this stream write its frames to the connection. On another runtime than the connection's, that
-    /// saves a wake-up between threads for each message. However busy that runtime is, the other streams wait
-    /// only for a write that it has begun.
-    pub fn send_from_own_thread(&mut self) {
-        self.sends_itself = true;
     }
 
     /// Selects this stream for [`Mux::reset_expendable`](super::Mux::reset_expendable).
@@ -113,9 +104,7 @@ impl Stream {
             });
             (done, table.has_news())
         });
-        if has_news && self.sends_itself {
-            driver::spawn_send(&self.shared);
-        } else if has_news {
+        if has_news {
             self.shared.send.notify_one();
         }
         match done {

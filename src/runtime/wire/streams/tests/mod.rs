@@ -3,7 +3,6 @@
 mod bounds;
 mod cancelled;
 mod raw;
-mod threads;
 
 use std::io::ErrorKind;
 
