@@ -213,6 +213,7 @@ mod tests {
         task::JoinHandle,
         time::Instant,
     };
+    use tokio_util::io::InspectReader;
 
     use super::*;
 
@@ -292,5 +293,25 @@ mod tests {
         assert!(timeout(Duration::from_secs(86_400), &mut spliced).await.is_err());
         drop(target);
         assert!(timeout(Duration::from_secs(61), spliced).await.unwrap().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_buffer_grows_for_a_transfer_and_shrinks_after_it() {
+        let ((mut source, from), (to, mut sink)) = (duplex(1 << 20), duplex(1 << 20));
+        let (sizes, moved) = (std::sync::Mutex::new(Vec::new()), Moved::now());
+        let from = InspectReader::new(from, |bytes| sizes.lock().unwrap().push(bytes.len()));
+        let transfers = async {
+            for _ in 0..2 {
+                let mut bytes = vec![0; BUFFER + LARGE_BUFFER];
+                source.write_all(&bytes).await.unwrap();
+                sink.read_exact(&mut bytes).await.unwrap();
+                sleep(2 * KEEP_LARGE).await;
+            }
+        };
+        tokio::select! {
+            _ = carry(from, to, &moved, STALLED) => unreachable!(),
+            () = transfers => {}
+        }
+        assert_eq!(*sizes.lock().unwrap(), [BUFFER, LARGE_BUFFER].repeat(2));
     }
 }

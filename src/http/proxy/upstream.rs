@@ -258,3 +258,51 @@ fn broken(error: hyper::Error) -> Problem {
     let why = format!("the target sent no valid HTTP/1 response, but may have handled the request: {cause}");
     Problem::new(Code::OutcomeUnknown, why)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{future::pending, sync::mpsc};
+
+    use axum::body::to_bytes;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    use super::*;
+
+    /// Returns the response that begins with these bytes of a body of five, its target, and where its connection is released.
+    async fn begun(start: &str) -> (Response, DuplexStream, mpsc::Receiver<Upstream>) {
+        let ((near, mut target), (release, released)) = (duplex(1024), mpsc::channel());
+        let upstream = Upstream::over(near, pending()).await.unwrap();
+        let release = Box::new(move |upstream| release.send(upstream).unwrap());
+        let respond = async {
+            target.read_u8().await.unwrap();
+            let bytes = format!("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n{start}");
+            target.write_all(bytes.as_bytes()).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(
+            upstream.send(Request::default(), None, pending(), release),
+            respond
+        );
+        (response.ok().unwrap(), target, released)
+    }
+
+    #[tokio::test]
+    async fn a_small_body_that_comes_with_its_head_releases_the_connection_at_once() {
+        let (response, _target, released) = begun("hello").await;
+        assert!(released.try_recv().is_ok());
+        assert_eq!(to_bytes(response.into_body(), 5).await.unwrap(), "hello");
+    }
+
+    #[tokio::test]
+    async fn a_small_body_that_comes_in_parts_is_complete_or_fails() {
+        let (response, mut target, released) = begun("he").await;
+        assert!(released.try_recv().is_err());
+        target.write_all(b"llo").await.unwrap();
+        assert_eq!(to_bytes(response.into_body(), 5).await.unwrap(), "hello");
+        assert!(released.try_recv().is_ok());
+
+        let (response, target, released) = begun("he").await;
+        drop(target);
+        assert!(to_bytes(response.into_body(), 5).await.is_err());
+        assert!(released.try_recv().is_err());
+    }
+}
