@@ -15,8 +15,11 @@ use std::sync::PoisonError;
 /// Rows dropped in one background step.
 const DROPS_A_STEP: usize = 64;
 
+/// The room that is reserved for each entry, so that a batch of small ones is not copied as it grows.
+const USUAL_ENTRY_BYTES: usize = 512;
+
 /// The entries of one append, in the form that they have in rows.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Encoded {
     payload: Vec<u8>,
     /// Where each entry ends.
@@ -25,7 +28,10 @@ pub(super) struct Encoded {
 
 impl Encoded {
     pub fn of<E: Serialize>(entries: &[E]) -> io::Result<Self> {
-        let mut encoded = Self::default();
+        let mut encoded = Self {
+            payload: Vec::with_capacity(entries.len() * USUAL_ENTRY_BYTES),
+            ends: Vec::with_capacity(entries.len()),
+        };
         for entry in entries {
             row::push_entry(&mut encoded.payload, entry)?;
             encoded.ends.push(encoded.payload.len());

@@ -8,7 +8,7 @@
 //! - it was appended, or may have been, and its fate is not known at the deadline, or its leader
 //!   fell: `Unknown`, unless it carries an idempotency key, when offering it again is safe.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
@@ -80,8 +80,8 @@ pub(crate) async fn run(core: Arc<Core>, mut queue: mpsc::UnboundedReceiver<Pend
         waiting.sort_by_key(|p| rank(&p.proposal));
         // Raft batches by itself: the leader's own proposals need no places.
         let mut place = (!matches!(core.route(), Route::Here)).then_some(place);
-        for batch in by_bytes(mem::take(&mut waiting)) {
-            let (core, place) = (core.clone(), place.take());
+        while !waiting.is_empty() {
+            let (core, batch, place) = (core.clone(), take_batch(&mut waiting), place.take());
             spawn_boxed(async move {
                 carry(&core, batch).await;
                 drop(place);
@@ -98,36 +98,31 @@ fn rank(proposal: &Proposal) -> u8 {
     }
 }
 
-fn by_bytes(pending: Vec<Pending>) -> Vec<Vec<Pending>> {
-    let (mut batches, mut bytes) = (vec![Vec::new()], 0);
-    for one in pending {
-        let size = one.bytes;
-        if bytes > 0 && bytes + size > BATCH_BYTES {
-            batches.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        // There always is a last batch.
-        if let Some(batch) = batches.last_mut() {
-            batch.push(one);
-        }
-    }
-    batches
+/// Removes the first proposals that fit into [`BATCH_BYTES`], and at least one.
+fn take_batch(waiting: &mut Vec<Pending>) -> Vec<Pending> {
+    let mut bytes = 0;
+    let fitting = waiting.iter().take_while(|one| {
+        bytes += one.bytes;
+        bytes <= BATCH_BYTES
+    });
+    let count = fitting.count().max(1);
+    waiting.drain(..count).collect()
 }
 
 /// Offers a batch until each proposal is answered.
 async fn carry(core: &Core, mut batch: Vec<Pending>) {
     loop {
         let now = Instant::now();
-        let (left, late): (Vec<_>, Vec<_>) = batch.into_iter().partition(|p| p.deadline > now);
-        late.into_iter().for_each(Pending::give_up);
-        if left.is_empty() {
+        batch
+            .extract_if(.., |p| p.deadline <= now)
+            .for_each(Pending::give_up);
+        if batch.is_empty() {
             return;
         }
         batch = match core.route() {
-            Route::Here => offer_here(core, left).await,
-            Route::There(links) => offer_there(core, &links, left).await,
-            Route::Nowhere => left,
+            Route::Here => offer_here(core, batch).await,
+            Route::There(links) => offer_there(core, &links, batch).await,
+            Route::Nowhere => batch,
         };
         if !batch.is_empty() {
             let behind = batch.iter().any(|p| p.behind);
@@ -216,16 +211,13 @@ async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<
             .as_ref()
             .is_some_and(|key| first_answer(core, key).is_some())
     };
-    let (mut admitted, mut refused) = (Vec::new(), Vec::new());
-    for one in proposals {
-        match core.rooms.refuses(&one).filter(|_| !repeats(&one)) {
-            Some(why) => refused.push(Some((why, one.key))),
-            None => {
-                refused.push(None);
-                admitted.push(one);
-            }
-        }
-    }
+    let (mut refused, mut admitted) = (Vec::with_capacity(proposals.len()), proposals);
+    admitted.retain_mut(|one| {
+        let why = core.rooms.refuses(one).filter(|_| !repeats(one));
+        let is_admitted = why.is_none();
+        refused.push(why.map(|why| (why, one.key.take())));
+        is_admitted
+    });
     let appended = async {
         match admitted.is_empty() {
             true => Vec::new(),

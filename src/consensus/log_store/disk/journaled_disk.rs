@@ -112,8 +112,7 @@ impl JournaledDisk {
             }
             _ => return Ok(()),
         };
-        journal.append(&record)?;
-        self.write_behind(WRITE_BEHIND)
+        journal.append(&record)
     }
 
     /// Hands the journaled changes to sled if they have at least so many bytes.
@@ -238,6 +237,10 @@ impl LogDisk for JournaledDisk {
         self.sled.sync()?;
         *lock(&self.staged) = journal.as_ref().map(|_| Staged::default());
         Ok(())
+    }
+
+    fn catch_up(&self) -> io::Result<()> {
+        self.write_behind(WRITE_BEHIND)
     }
 
     fn read_mark(&self) -> io::Result<Vec<u8>> {

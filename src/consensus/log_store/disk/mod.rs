@@ -65,6 +65,11 @@ pub trait LogDisk: Send + Sync + 'static {
     /// Makes everything before it durable.
     fn sync(&self) -> io::Result<()>;
 
+    /// Called after each turn, when nobody is waiting for the disk. It does the work that a `sync` has put off.
+    fn catch_up(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// The record beside the rows; empty if it was never written.
     fn read_mark(&self) -> io::Result<Vec<u8>>;
 
