@@ -104,6 +104,33 @@ def journal() -> None:
     agent.run()
 
 
+def backlog() -> None:
+    """Notes for each message how many checkpoints and ticks came before it."""
+    agent = Agent(state={"notes": []})
+    counts, save = {"saves": 0, "ticks": 0}, agent._api.save_checkpoint
+
+    def save_and_count(data: bytes) -> int:
+        counts["saves"] += 1
+        return save(data)
+
+    agent._api.save_checkpoint = save_and_count  # type: ignore[method-assign]
+
+    @agent.every(0.02)
+    def tick() -> None:
+        counts["ticks"] += 1
+
+    @agent.on_message
+    def note(message: Message) -> None:
+        time.sleep(message.payload["seconds"])
+        agent.state["notes"].append({**message.payload, **counts})
+
+    @agent.on_request
+    def read(_: Message) -> object:
+        return agent.state["notes"]
+
+    agent.run()
+
+
 def reporter() -> None:
     """Has a small state and large replies."""
     agent = Agent(state={"asked": 0})

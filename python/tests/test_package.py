@@ -71,6 +71,27 @@ def checkpoints(agent: str) -> list[dict[str, Any]]:
     return list(client.api("GET", f"agents/{agent}/checkpoints")["items"])
 
 
+class Backlogs(unittest.TestCase):
+    def notes(self, name: str, seconds: list[float], **fields: Any) -> list[dict[str, Any]]:
+        client.deploy({**probe("backlog", **fields), "name": name})
+        self.addCleanup(client.remove, name)
+        client.batch(Outgoing(f"{name}/1", {"number": number, "seconds": one}) for number, one in enumerate(seconds))
+        notes = list(ask(f"{name}/1"))
+        self.assertEqual([one["number"] for one in notes], list(range(len(seconds))))
+        return notes
+
+    def test_quick_messages_share_a_checkpoint_and_slow_ones_delay_neither_it_nor_a_timer(self) -> None:
+        notes = self.notes("py-backlog", [0] * 100 + [0.05] * 10)
+        self.assertLess(notes[99]["saves"], 99)
+        for count in ("saves", "ticks"):
+            self.assertEqual(len({one[count] for one in notes[100:]}), 10, count)
+
+    def test_messages_are_taken_singly_if_a_batch_could_harm_them(self) -> None:
+        harms: dict[str, Any] = {"py-shared": {"replicas": 2}, "py-once": {"mailbox": {"max_attempts": 1}}}
+        for name, fields in harms.items():
+            self.assertEqual([one["saves"] for one in self.notes(name, [0] * 10, **fields)], list(range(10)), name)
+
+
 class Agents(unittest.TestCase):
     def test_a_payload_comes_back_as_it_was_sent(self) -> None:
         for payload in (None, "", "é\n", b"\0\xff", 0, False, {"a": [1.5, None]}, os.urandom(200_000)):

@@ -32,6 +32,7 @@ class Stream(Generic[T]):
         # What is read waits here, so that a reader who is cancelled at that moment does not lose it.
         self._ready: deque[T] = deque()
         self._ended = False
+        self._last_id: str | None = None
 
     def __iter__(self) -> Stream[T]:
         return self
@@ -85,9 +86,10 @@ class Stream(Generic[T]):
 
     def _reopen(self) -> Wire:
         backoff = Backoff(math.inf)
+        call = self._call if self._last_id is None else replace(self._call, headers={"Last-Event-ID": self._last_id})
         while True:
             try:
-                return self._transport.open(self._call)
+                return self._transport.open(call)
             except QuorateError as error:
                 if not passes(error):
                     raise
@@ -106,8 +108,7 @@ class Stream(Generic[T]):
         return False
 
     def _note(self, fields: dict[str, str]) -> None:
-        if "id" in fields:
-            self._call = replace(self._call, headers={"Last-Event-ID": fields["id"]})
+        self._last_id = fields.get("id", self._last_id)
         event = fields.get("event")
         if event == "end":
             self._ended = True

@@ -27,6 +27,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _otel
+from ._batches import SLICE_SECONDS, next_size
 from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
 from ._host import CANCEL_CHECK_SECONDS, Committer, KeyHost
 from ._http import Call
@@ -68,21 +69,23 @@ class Worker:
         state: dict[str, Any] | None = None,
         *,
         effect_once: bool = True,
-        prefetch: int = 1,
+        prefetch: int | None = None,
         heartbeat_seconds: float | None = 1,
     ) -> None:
         """Makes no call yet.
 
         `state` is the JSON that a replica begins with. It is kept in checkpoints. With `effect_once` each change is saved
         before its message is acknowledged; without, the state is saved when the spec's `checkpoint.every` asks, and at
-        the end. `prefetch` messages are taken at a time, and share a checkpoint.
+        the end. `prefetch` messages are taken at a time, and share a checkpoint. Without it, the only replica of an agent with
+        `state` chooses the number from the speed of its handlers, and any other takes one.
         """
         super().__init__()
         self.state: dict[str, Any] = {} if state is None else state
         """What the replica remembers. It is another object after a start and after a failure, so keep no part of it."""
         self.stopping = False
         """Whether the process was told to stop. A long handler may look at it."""
-        self._has_state, self._effect_once, self._prefetch = state is not None, effect_once, prefetch
+        self._has_state, self._effect_once = state is not None, effect_once
+        self._prefetch, self._adapts_prefetch = 1 if prefetch is None else prefetch, prefetch is None and self._has_state
         self._heartbeat_seconds = heartbeat_seconds
         # Without a runner there is nothing else to do, so these wait for it for as long as it takes.
         self._runner = to_runner(math.inf)
@@ -329,10 +332,17 @@ class Worker:
 
     def _wait_for_messages(self) -> None:
         def take() -> list[Message]:
+            if self._adapts_prefetch and self._prefetch > 1 and not self._may_take_several():
+                self._prefetch = 1
             self._held = self._mailbox.receive(self._prefetch, wait_seconds=30)
             return self._held
 
         self._then(take, self._work)
+
+    def _may_take_several(self) -> bool:
+        """Another replica could be idle meanwhile. Without `retry`, the attempt that a crash costs could be a message's last."""
+        identity = self._api.identity()
+        return identity.replicas == 1 and identity.retry is not None
 
     def _keep_extending(self) -> None:
         while True:
@@ -345,15 +355,24 @@ class Worker:
                     self._key_host.give_up([message for message in held if message.number in gone])
 
     def _work(self, messages: list[Message]) -> None:
-        self._handle_all(messages)
-        self._held = []
-        if not self.stopping:
+        self._held = rest = self._handle_all(messages, SLICE_SECONDS if self._adapts_prefetch else math.inf)
+        if self.stopping:
+            return
+        if rest:
+            # Timers and other chores get their turn first.
+            self._chores.put(lambda: self._work(rest))
+        else:
             self._wait_for_messages()
 
-    def _handle_all(self, messages: list[Message]) -> None:
+    def _handle_all(self, messages: list[Message], seconds: float = math.inf) -> list[Message]:
+        """Handles at least one message, and further ones for `seconds`. Returns those that are left."""
         done: list[Message] = []
         given_back: set[str] = set()
+        began, count = time.monotonic(), 0
         for message in messages:
+            if count and time.monotonic() - began > seconds:
+                break
+            count += 1
             # What is left at a stop stays as it is: a refusal would cost it an attempt.
             if self.stopping or message.series in given_back and not message.transient:
                 continue
@@ -373,7 +392,10 @@ class Worker:
                 self._refuse(message, failure.error)
                 if not message.transient:
                     given_back.add(message.series)
+        if seconds < math.inf:
+            self._prefetch = next_size(count, time.monotonic() - began)
         self._commit(done)
+        return [one for one in messages[count:] if one.transient or one.series not in given_back]
 
     def _handle(self, message: Message) -> None:
         if self._ledger.knows(message):

@@ -25,6 +25,7 @@ macro_rules! files {
 pub(super) static FILES: &[(&str, &[u8])] = files![
     "__init__.py",
     "_aio.py",
+    "_batches.py",
     "_client.py",
     "_commit.py",
     "_connect.py",
