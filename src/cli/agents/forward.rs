@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::{
-    io::copy_bidirectional,
+    io::copy_bidirectional_with_sizes,
     net::{TcpListener, TcpStream},
     time::sleep,
 };
@@ -20,6 +20,9 @@ use crate::{CliError, client::Client, model::text::escaped, output::print_lines}
 
 /// Connections of one port at a time; more wait in the listener's queue. A replica takes no more.
 const CONNECTIONS: usize = crate::model::PROXIED_IN as usize / 2;
+
+/// The size of each direction's buffer. The default of 8 KiB costs a TLS record and two system calls for each.
+const BUFFER: usize = 64 << 10;
 
 /// Which ports to forward to which agent.
 #[derive(Debug, Args)]
@@ -108,7 +111,7 @@ impl Forward {
         let _ = here.set_nodelay(true);
         match client.port_forward(&self.name, self.replica, port).await {
             // Programs end their connections in all ways, and each of them sees for itself how this one ended.
-            Ok(mut there) => drop(copy_bidirectional(&mut here, &mut there).await),
+            Ok(mut there) => drop(copy_bidirectional_with_sizes(&mut here, &mut there, BUFFER, BUFFER).await),
             Err(error) => eprintln!(
                 "warning: cannot forward a connection: {}",
                 escaped(&error.to_string())

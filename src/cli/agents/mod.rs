@@ -1,6 +1,7 @@
 //! The `quorate agent` commands, which deploy, inspect, change and remove agents, and `quorate apply` and `quorate diff`.
 
 pub(super) mod apply;
+mod change;
 pub(super) mod checkpoint;
 mod data_loss;
 pub(super) mod emergency;
@@ -21,8 +22,7 @@ pub(super) mod wait;
 use clap::{Args, Subcommand};
 
 use self::{
-    data_loss::Replacement,
-    goal::Goal,
+    change::{Change, ChangeArgs, Changes},
     spec::SpecArgs,
     submit::permission::{AllowArgs, DataArgs, Permission},
 };
@@ -32,18 +32,16 @@ use super::{
         confirm::ConfirmArgs,
         listing::{Labelled, Listing},
         names::{NamedKind, Names, PrefixPolicy},
-        removal,
     },
-    containers::container::condition,
     migrations::migration::{self, Migrate},
     streams::exec::ExecArgs,
 };
 use crate::{
     client::{
-        AgentAction, Client, ClientError, Condition, ExecTarget, Page,
+        AgentAction, Client, ClientError, ExecTarget, Page,
         types::{AgentView, Danger},
     },
-    model::{Generation, Name, Revision},
+    model::{Generation, Name},
     project::spec::unset::{self, Unset},
 };
 
@@ -166,37 +164,6 @@ pub struct AgentArgs {
     pub(crate) name: String,
 }
 
-/// Which agent to change, and how.
-#[derive(Debug, Args)]
-pub struct Change {
-    /// Agent name or ID
-    pub(crate) name: String,
-    #[command(flatten)]
-    how: ChangeArgs,
-}
-
-/// Which agents to change, and how.
-#[derive(Debug, Args)]
-pub struct Changes {
-    #[command(flatten)]
-    pub(crate) names: Names,
-    #[command(flatten)]
-    how: ChangeArgs,
-}
-
-/// The options of every command that changes an agent.
-#[derive(Debug, Clone, Copy, Args)]
-pub struct ChangeArgs {
-    /// Apply the change only if the agent is at this version
-    #[arg(long, value_name = "VERSION")]
-    if_version: Option<Revision>,
-    /// Show the effect of the change without applying it
-    #[arg(long, conflicts_with = "wait")]
-    dry_run: bool,
-    #[command(flatten)]
-    wait: wait::WaitArgs,
-}
-
 pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(), CliError> {
     let (client, output) = (&context.client, &context.output);
     if let Some((name, begun)) = verb.one() {
@@ -277,24 +244,19 @@ pub(super) async fn run(context: &Context, mut verb: AgentCommand) -> Result<(),
             discard_data,
         } => {
             let permission = Permission::default().with(Danger::DiscardData, discard_data);
-            let act = async |name: &str| {
-                changes
-                    .of(name)
-                    .make(context, AgentAction::Restart, "restarted", &permission)
-                    .await
-            };
-            NamedKind::Agent
-                .each(client, &changes.names.all, PrefixPolicy::Ask, act)
+            changes
+                .make_with(context, AgentAction::Restart, "restarted", &permission, None)
                 .await
         }
-        AgentCommand::Start(changes) => changes.make(context, AgentAction::Start, "started", None).await,
-        AgentCommand::Stop(changes) => changes.make(context, AgentAction::Stop, "stopped", None).await,
-        AgentCommand::Pause(changes) => changes.make(context, AgentAction::Pause, "paused", None).await,
-        AgentCommand::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed", None).await,
+        AgentCommand::Start(changes) => changes.make(context, AgentAction::Start, "started").await,
+        AgentCommand::Stop(changes) => changes.make(context, AgentAction::Stop, "stopped").await,
+        AgentCommand::Pause(changes) => changes.make(context, AgentAction::Pause, "paused").await,
+        AgentCommand::Resume(changes) => changes.make(context, AgentAction::Resume, "resumed").await,
         AgentCommand::Rm { changes, sure } => {
             let sure = (!changes.how.dry_run).then_some(sure);
+            let (sentence, permission) = ("stopped and removed", Permission::default());
             changes
-                .make(context, AgentAction::Delete, "stopped and removed", sure)
+                .make_with(context, AgentAction::Delete, sentence, &permission, sure)
                 .await
         }
     }
@@ -316,106 +278,6 @@ impl AgentCommand {
             }
             _ => None,
         }
-    }
-}
-
-impl Changes {
-    fn of(&self, name: &str) -> Change {
-        Change {
-            name: name.to_owned(),
-            how: self.how,
-        }
-    }
-
-    /// Changes one agent after the other. With `sure` it is a removal, which asks first.
-    async fn make(
-        &self,
-        context: &Context,
-        action: AgentAction<'_>,
-        sentence: &str,
-        sure: Option<ConfirmArgs>,
-    ) -> Result<(), CliError> {
-        let client = &context.client;
-        let act = async |name: &str| {
-            if let Some(sure) = sure {
-                sure.ask(async || removal::of_agent(client, name).await).await?;
-            }
-            self.of(name)
-                .make(context, action, sentence, &Permission::default())
-                .await
-        };
-        NamedKind::Agent
-            .each(
-                client,
-                &self.names.all,
-                sure.map_or(PrefixPolicy::Ask, PrefixPolicy::from),
-                act,
-            )
-            .await
-    }
-}
-
-impl Change {
-    /// Fails if a restart or a rollback would delete files that are not kept.
-    async fn check_files(
-        &self,
-        client: &Client,
-        action: AgentAction<'_>,
-        permission: &Permission,
-    ) -> Result<(), CliError> {
-        let tried;
-        let replacement = match action {
-            AgentAction::Restart => Replacement::Restart,
-            AgentAction::Rollback(_) | AgentAction::RollbackWithData(_) => {
-                let request =
-                    async |client: &Client| client.try_change_agent(&self.name, action, Condition::Any).await;
-                tried = permission
-                    .send(client, request)
-                    .await
-                    .map_err(|error| CliError::from(error).without_busy())?;
-                Replacement::Update {
-                    next: tried.agent.as_ref().map(|agent| &*agent.spec),
-                    copied_files: &[],
-                }
-            }
-            _ => return Ok(()),
-        };
-        data_loss::check(client, &client.agent(&self.name).await?, replacement).await
-    }
-
-    async fn make(
-        &self,
-        context: &Context,
-        action: AgentAction<'_>,
-        sentence: &str,
-        permission: &Permission,
-    ) -> Result<(), CliError> {
-        let (Self { name, how }, Context { client, output }) = (self, context);
-        let condition = condition(how.if_version);
-        if how.dry_run {
-            let request = async |client: &Client| client.try_change_agent(name, action, condition).await;
-            return rows::dry_run(output, &permission.send(client, request).await?);
-        }
-        if !permission.allows(Danger::DiscardData) {
-            Box::pin(self.check_files(client, action, permission)).await?;
-        }
-        let request = async |client: &Client| client.change_agent(name, action, condition).await;
-        let changed = permission.send(client, request).await?;
-        let shown = output.changed(&format!("agent {name} will be {sentence}"), &changed);
-        let goal = Goal::of(action, changed.revision);
-        let mut done = wait::until_done(client, name, goal, how.wait).await;
-        let restores_data = matches!(action, AgentAction::RollbackWithData(_));
-        if restores_data && !how.wait.no_wait {
-            done = history::check_not_cancelled(client, name, changed.revision)
-                .await
-                .and(done);
-        } else if restores_data {
-            eprintln!(
-                "the restore of its data was requested; `quorate agent checkpoint ls {name}` shows the result, and \
-                 `quorate events` a cancellation"
-            );
-        }
-        shown.and(done)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
+use futures::{Stream, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{find, goal::Goal};
@@ -23,6 +24,9 @@ use crate::{
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
+
+/// How many agents are polled in each [`LOOK`]. With more, each is polled less often.
+const POLLS_PER_LOOK: usize = 32;
 
 /// How long no container must fit before that is the answer: the leader may be about to displace somebody.
 const HOPELESS: Duration = Duration::from_secs(3);
@@ -66,6 +70,31 @@ pub(super) async fn until_done(
     goal: Goal,
     how: WaitArgs,
 ) -> Result<(), CliError> {
+    poll_until_done(client, name, goal, how, LOOK).await
+}
+
+/// Waits for the changes of several agents at the same time, and yields each result as soon as it is known.
+pub(super) fn until_each_done(
+    client: &Client,
+    goals: Vec<(String, Goal)>,
+    how: WaitArgs,
+) -> impl Stream<Item = Result<(), CliError>> {
+    let period = LOOK * goals.len().div_ceil(POLLS_PER_LOOK) as u32;
+    let waits = goals.into_iter().filter(|_| !how.no_wait).enumerate();
+    FuturesUnordered::from_iter(waits.map(|(number, (name, goal))| async move {
+        // This spreads the polls over the period.
+        sleep(LOOK * (number / POLLS_PER_LOOK) as u32).await;
+        poll_until_done(client, &name, goal, how, period).await
+    }))
+}
+
+async fn poll_until_done(
+    client: &Client,
+    name: &str,
+    goal: Goal,
+    how: WaitArgs,
+    period: Duration,
+) -> Result<(), CliError> {
     if how.no_wait {
         return Ok(());
     }
@@ -76,7 +105,7 @@ pub(super) async fn until_done(
     };
     let began = Instant::now();
     let print = |line: String| eprintln!("{line}");
-    let exists = observing(client, name, goal, seconds, LOOK, |_| (), print).await?;
+    let exists = observing(client, name, goal, seconds, period, |_| (), print).await?;
     if exists {
         eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
     }

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
+use quorate_model::AgentState;
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -174,4 +175,30 @@ async fn a_signal_to_run_removes_its_job() {
             "{desired:?}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_with_several_names_changes_all_before_it_waits_for_any() {
+    let stage = Stage::with_processes(&["a"]).await;
+    let ignores_term = "trap '' TERM; echo started; while :; do sleep 1; done";
+    stage
+        .deploy("slow", ignores_term, json!({"stop_grace_seconds": 600}))
+        .await;
+    stage.deploy("quick", IDLE, json!({})).await;
+    stage.running("quick").await;
+    let has_started = async || stage.fed("agent logs slow", b"").await.stdout == b"started\n";
+    stage.cluster.eventually("it ignores TERM", has_started).await;
+
+    let waiting = begin(&stage, "agent stop slow absent quick --wait=600s").await;
+    stage.reaches("quick", AgentState::Stopped, "").await;
+    stage.reaches("slow", AgentState::Stopping, "").await;
+    // This undoes the change, which ends its wait.
+    stage.ok("agent start slow --no-wait").await;
+    let output = waiting.wait_with_output().await.unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert!(
+        errors.contains("`absent`") && errors.contains("slow was started"),
+        "{errors}"
+    );
 }

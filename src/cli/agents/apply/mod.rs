@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -43,9 +43,6 @@ use crate::{
     },
     terminal::input,
 };
-
-/// How many agents are polled at a time.
-const CONCURRENT_WAITS: usize = 32;
 
 /// Which files.
 #[derive(Debug, Args)]
@@ -352,14 +349,12 @@ pub(crate) async fn apply(context: &Context, asked: Apply) -> Result<(), CliErro
     for (name, wave, result, approved) in reviewed {
         if let Some(approved) = approved {
             let goal = approved.submit(client).await?.goal().running();
-            agents.entry(wave).or_default().push((name.clone(), goal));
+            agents.entry(wave).or_default().push((name.to_string(), goal));
         }
         asked.report(context, "agent", &name, result)?;
     }
     for wave in agents.into_values() {
-        stream::iter(wave)
-            .map(|(name, goal)| async move { wait::until_done(client, &name, goal, asked.wait).await })
-            .buffer_unordered(CONCURRENT_WAITS)
+        wait::until_each_done(client, wave, asked.wait)
             .try_collect::<()>()
             .await?;
     }
