@@ -163,6 +163,9 @@ async fn a_damaged_block_is_fetched_again_and_a_lost_one_leaves_the_earlier_save
 async fn a_running_replica_replaces_a_save_that_the_managers_have_lost() {
     let stage = deployed(Stage::with_processes(&[]).await).await;
     write_and_save(&stage, "thursday").await;
+    stage
+        .ok("agent update app --set checkpoint.every=1h --wait")
+        .await;
     damage(&stage, &[0, 1, 2], "thursday").await;
     // The download finds the damage. The replica neither writes nor stops, so nothing else makes it save.
     await_saved(&stage, "thursday").await;

@@ -28,6 +28,9 @@ use crate::{
     save_format::Tree,
 };
 
+/// How often an idle replica asks for its latest save, in case it has missed the news of its loss. Managers of 0.4.0 send none.
+const ASK_LOSS_EVERY: Duration = Duration::from_secs(600);
+
 /// The rest after a cut is twice as long as the cut, up to this. It leaves most of a processor to a program with large files.
 const MAX_REST: Duration = Duration::from_secs(2);
 
@@ -36,8 +39,10 @@ const MAX_REST: Duration = Duration::from_secs(2);
 pub(crate) struct Saver {
     /// Set until the managers have been told that the directory was restored.
     pub(super) restore: Option<u64>,
-    /// Whether the managers have confirmed that the directory is open, and `base` is what they said or accepted since.
-    pub(super) is_open: bool,
+    /// When the managers last confirmed that the directory is open.
+    pub(super) opened: Option<Instant>,
+    /// Set from the news that the latest save is lost until the next save, which then does not wait for `checkpoint.every`.
+    pub(super) is_lost: bool,
     /// The latest checkpoint, and whether the next save is a delta on top of it.
     pub(super) base: (Option<Checkpoint>, bool),
     /// The directory's parent, and the changes since `base`.
@@ -118,11 +123,16 @@ impl Saver {
 
     /// Prepares for the next process in the same directory.
     pub(crate) fn reuse(&mut self, is_same_epoch: bool) {
-        self.is_open = false;
+        self.opened = None;
         self.located = None;
         if !is_same_epoch {
             (self.tracked, self.pending) = (None, None);
         }
+    }
+
+    /// Whether it is time to open the directory again.
+    pub(crate) fn must_open(&self) -> bool {
+        self.opened.is_none_or(|at| at.elapsed() >= ASK_LOSS_EVERY)
     }
 
     /// Whether an attempt may find anything to save.
@@ -171,6 +181,8 @@ impl Saver {
             .as_ref()
             .zip(latest)
             .is_some_and(|(pending, latest)| pending.save == latest.blob);
+        // That confirmation would hide that its chain is lost, so the managers are asked again after it.
+        self.opened = (takes_delta || !is_pending).then(Instant::now);
         if self.base != (latest, takes_delta) && !is_pending {
             (self.base, self.tracked, self.pending) = ((latest, takes_delta), None, None);
         }
@@ -241,6 +253,7 @@ impl Saver {
     /// Records that the pending delta is saved. Blocks.
     pub(super) fn confirm(&mut self, saved: Checkpoint, attempt: &Attempt, is_last: bool) {
         (self.base, self.pending) = ((Some(saved), true), None);
+        self.is_lost &= self.opened.is_none();
         self.tracked.iter_mut().for_each(|(_, tracker)| tracker.commit());
         // With the old marker, the same directory is merely saved again.
         let _ = Marker::record_save(&attempt.parent, saved, is_last);

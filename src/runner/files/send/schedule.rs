@@ -152,7 +152,8 @@ impl Schedule {
         {
             self.report_lag();
         }
-        let is_due = self.status.barrier().is_awaited() || since_last >= interval && saver.is_due(shims);
+        let may_save = since_last >= interval || saver.is_lost;
+        let is_due = self.status.barrier().is_awaited() || may_save && saver.is_due(shims);
         if !is_due && self.must_open(&mut saver) {
             // The next tick tries again, and so does a save, which reports the failure.
             let _ = timeout(SAVED_WITHIN, self.sender.open_directory(&mut saver, order)).await;
@@ -162,8 +163,10 @@ impl Schedule {
 
     /// Whether the managers must be asked for the latest save. If they have lost it, their answer starts a save of all files.
     fn must_open(&self, saver: &mut Saver) -> bool {
-        saver.is_open &= !self.assignment.is_save_lost.swap(false, Ordering::Relaxed);
-        !saver.is_open
+        if self.assignment.is_save_lost.swap(false, Ordering::Relaxed) {
+            (saver.opened, saver.is_lost) = (None, true);
+        }
+        saver.must_open()
     }
 
     /// Reports a long lag, unless its cause is reported already.

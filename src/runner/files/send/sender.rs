@@ -61,7 +61,6 @@ impl Sender {
         self.status.set_latest(latest);
         saver.rebase(latest, takes_delta);
         saver.restore = None;
-        saver.is_open = true;
         Ok(())
     }
 
@@ -121,7 +120,7 @@ impl Sender {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => saver.base.1 = false,
                 Err(error) => {
                     // The save may have been replaced, or be recorded as lost by the next attempt.
-                    saver.is_open = false;
+                    saver.opened = None;
                     return Err(SaveError::temporary(error_chain(&error)));
                 }
             }
@@ -171,7 +170,7 @@ impl Sender {
                 )
             }
             Ok(CallResponse::Opened { .. }) => {
-                (saver.is_open, saver.tracked, saver.pending) = (false, None, None);
+                (saver.opened, saver.tracked, saver.pending) = (None, None, None);
                 Err(SaveError::temporary(
                     "the latest checkpoint has changed, or is damaged".into(),
                 ))
