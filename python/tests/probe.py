@@ -122,7 +122,7 @@ def backlog() -> None:
     @agent.on_message
     def note(message: Message) -> None:
         time.sleep(message.payload["seconds"])
-        agent.state["notes"].append({**message.payload, **counts})
+        agent.state["notes"].append({**message.payload, **counts, "attempt": message.attempt})
 
     @agent.on_request
     def read(_: Message) -> object:

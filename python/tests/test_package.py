@@ -80,14 +80,23 @@ class Backlogs(unittest.TestCase):
         self.assertEqual([one["number"] for one in notes], list(range(len(seconds))))
         return notes
 
-    def test_quick_messages_share_a_checkpoint_and_slow_ones_delay_neither_it_nor_a_timer(self) -> None:
+    def test_quick_messages_share_a_checkpoint_and_each_slow_one_has_its_own(self) -> None:
         notes = self.notes("py-backlog", [0] * 100 + [0.05] * 10)
         self.assertLess(notes[99]["saves"], 99)
         for count in ("saves", "ticks"):
             self.assertEqual(len({one[count] for one in notes[100:]}), 10, count)
+        self.assertEqual({one["attempt"] for one in notes}, {1})
+
+    def test_messages_behind_a_slow_one_can_still_expire(self) -> None:
+        client.deploy({**probe("backlog"), "name": "py-expiry"}, wait=PATIENCE)
+        self.addCleanup(client.remove, "py-expiry")
+        quick = [Outgoing("py-expiry", {"number": number, "seconds": 0}) for number in range(40)]
+        slow = Outgoing("py-expiry", {"number": 40, "seconds": 4})
+        client.batch([*quick, slow, Outgoing("py-expiry", {"number": 41, "seconds": 0}, ttl_seconds=2)])
+        self.assertEqual([one["number"] for one in ask("py-expiry")], list(range(41)))
 
     def test_messages_are_taken_singly_if_a_batch_could_harm_them(self) -> None:
-        harms: dict[str, Any] = {"py-shared": {"replicas": 2}, "py-once": {"mailbox": {"max_attempts": 1}}}
+        harms: dict[str, Any] = {"py-shared": {"replicas": 2}, "py-once": {"mailbox": {"max_attempts": 1}, "retry": {}}}
         for name, fields in harms.items():
             self.assertEqual([one["saves"] for one in self.notes(name, [0] * 10, **fields)], list(range(10)), name)
 

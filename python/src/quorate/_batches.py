@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-# The time for which handlers may run before their changes are saved. A crash repeats about this much work.
+# The handlers that start within this time share a checkpoint.
 SLICE_SECONDS = 0.01
 MAX_MESSAGES = 100
+# A crash can cost a message an attempt although its handler has not started. This is the default of `mailbox.max_attempts`.
+MIN_ATTEMPTS = 5
 
 
 def next_size(handled: int, seconds: float) -> int:

@@ -120,15 +120,19 @@ class Mailbox(Sender):
     def __init__(self, transport: Transport, hub: str, inbox: str | None = None) -> None:
         super().__init__(transport, hub, inbox)
         self._mailbox = f"{hub}inboxes/{segment(inbox)}/" if inbox else hub
-        self._cursor = 0
+        self._cursor = self._previous_cursor = 0
 
     def receive(self, max: int = 1, wait_seconds: int = 0, ack: Sequence[Message] = ()) -> list[Message]:
         """Acknowledges `ack`, and takes messages. It waits for the first one for 30 seconds at most."""
         # With the cursor, what was in an answer that got lost is handed out again at once.
         asked = {"ack": [one.number for one in ack], "max": max, "wait_seconds": wait_seconds, "after": self._cursor}
         answer = self._transport.call(Call.of("POST", self._mailbox + "receive", asked, waits=wait_seconds)).json()
-        self._cursor = answer["cursor"]
+        self._previous_cursor, self._cursor = self._cursor, answer["cursor"]
         return [Message.of(one) for one in answer["messages"]]
+
+    def _return_unsettled(self) -> None:
+        """Makes the next `receive` treat the last response as lost. That returns its unsettled messages, and costs no attempt."""
+        self._cursor = self._previous_cursor
 
     def ack(self, *messages: Message) -> None:
         """Says that these messages are done."""

@@ -59,6 +59,8 @@ class Identity:
     """The spec's `retry`, if it has one."""
     max_connections: int | None = None
     """The connections that the runner accepts from this process."""
+    max_attempts: int | None = None
+    """The mailbox's `max_attempts`."""
 
 
 @dataclass(frozen=True)

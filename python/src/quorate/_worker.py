@@ -27,7 +27,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _otel
-from ._batches import SLICE_SECONDS, next_size
+from ._batches import MIN_ATTEMPTS, SLICE_SECONDS, next_size
 from ._errors import Fenced, NotFound, QuorateError, Reject, TooLarge
 from ._host import CANCEL_CHECK_SECONDS, Committer, KeyHost
 from ._http import Call
@@ -340,9 +340,9 @@ class Worker:
         self._then(take, self._work)
 
     def _may_take_several(self) -> bool:
-        """Another replica could be idle meanwhile. Without `retry`, the attempt that a crash costs could be a message's last."""
+        """Whether a batch is harmless: no other replica could take its messages, and a crash leaves them enough attempts."""
         identity = self._api.identity()
-        return identity.replicas == 1 and identity.retry is not None
+        return identity.replicas == 1 and (identity.max_attempts or 0) >= MIN_ATTEMPTS
 
     def _keep_extending(self) -> None:
         while True:
@@ -355,23 +355,22 @@ class Worker:
                     self._key_host.give_up([message for message in held if message.number in gone])
 
     def _work(self, messages: list[Message]) -> None:
-        self._held = rest = self._handle_all(messages, SLICE_SECONDS if self._adapts_prefetch else math.inf)
-        if self.stopping:
-            return
-        if rest:
-            # Timers and other chores get their turn first.
-            self._chores.put(lambda: self._work(rest))
-        else:
+        if not self._handle_all(messages, SLICE_SECONDS if self._adapts_prefetch else math.inf):
+            # In the mailbox, the others can expire, be purged or be overtaken, as if they had not been taken.
+            self._mailbox._return_unsettled()
+        self._held = []
+        if not self.stopping:
             self._wait_for_messages()
 
-    def _handle_all(self, messages: list[Message], seconds: float = math.inf) -> list[Message]:
-        """Handles at least one message, and further ones for `seconds`. Returns those that are left."""
+    def _handle_all(self, messages: list[Message], seconds: float = math.inf) -> bool:
+        """Starts at least one handler, and further ones for `seconds`. Returns whether that time was enough."""
         done: list[Message] = []
         given_back: set[str] = set()
         began, count = time.monotonic(), 0
         for message in messages:
-            if count and time.monotonic() - began > seconds:
-                break
+            # A transient message would not come again.
+            if count and time.monotonic() - began > seconds and not message.transient:
+                continue
             count += 1
             # What is left at a stop stays as it is: a refusal would cost it an attempt.
             if self.stopping or message.series in given_back and not message.transient:
@@ -395,7 +394,7 @@ class Worker:
         if seconds < math.inf:
             self._prefetch = next_size(count, time.monotonic() - began)
         self._commit(done)
-        return [one for one in messages[count:] if one.transient or one.series not in given_back]
+        return count == len(messages)
 
     def _handle(self, message: Message) -> None:
         if self._ledger.knows(message):

@@ -288,6 +288,7 @@ impl AgentApi {
 
     fn describe(&self) -> Response {
         let (who, order) = (self.who, self.orders.borrow());
+        let mailbox = order.spec.mailbox.as_deref().copied().unwrap_or_default();
         let mut about = json!({
             "agent": order.spec.name,
             "id": who.replica.agent,
@@ -298,7 +299,8 @@ impl AgentApi {
             "epoch": self.epoch(),
             "generation": order.generation,
             "max_connections": CONNECTIONS,
-            "ack_seconds": order.spec.mailbox.as_deref().copied().unwrap_or_default().ack_seconds,
+            "ack_seconds": mailbox.ack_seconds,
+            "max_attempts": mailbox.max_attempts,
         });
         if let Some(retry) = &order.spec.retry {
             about["retry"] = json!(retry);

@@ -158,7 +158,8 @@ class FakeRunner(_Fake):
             case ["self"]:
                 identity = {"agent": self.policy.name, "replica": 1, "replicas": 1, "epoch": self.epoch, "generation": 1}
                 identity |= {"retry": self.mailbox.retry and self.mailbox.retry.fields(), "max_connections": 512}
-                return {**identity, "container": "testing", "ack_seconds": self.mailbox.limits["ack_seconds"]}
+                limits = {name: self.mailbox.limits[name] for name in ("ack_seconds", "max_attempts")}
+                return {**identity, "container": "testing", **limits}
             case ["checkpoint"] if call.method == "PUT":
                 return self._save(call.body or b"")
             case ["checkpoint"]:
