@@ -21,7 +21,7 @@ use crate::{CliError, client::Client, model::text::escaped, output::print_lines}
 /// Connections of one port at a time; more wait in the listener's queue. A replica takes no more.
 const CONNECTIONS: usize = crate::model::PROXIED_IN as usize / 2;
 
-/// The size of each direction's buffer. The default of 8 KiB costs a TLS record and two system calls for each.
+/// The size of each direction's buffer. With the default of 8 KiB, a large transfer needs many more system calls.
 const BUFFER: usize = 64 << 10;
 
 /// Which ports to forward to which agent.

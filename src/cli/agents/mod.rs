@@ -12,6 +12,7 @@ pub(super) mod goal;
 pub(super) mod history;
 pub(super) mod job;
 pub(super) mod logs;
+pub(super) mod pace;
 mod replace;
 pub(super) mod rows;
 pub(super) mod spec;

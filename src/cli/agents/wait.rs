@@ -1,12 +1,12 @@
 //! Waits until a change has taken effect or has failed, and shows each replica's progress on standard error.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use clap::Args;
 use futures::{Stream, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use super::{find, goal::Goal};
+use super::{find, goal::Goal, pace::Pace};
 use crate::{
     CliError,
     client::{
@@ -24,9 +24,6 @@ use crate::{
 };
 
 pub(super) const LOOK: Duration = Duration::from_millis(200);
-
-/// How many agents are polled in each [`LOOK`]. With more, each is polled less often.
-const POLLS_PER_LOOK: usize = 32;
 
 /// How long no container must fit before that is the answer: the leader may be about to displace somebody.
 const HOPELESS: Duration = Duration::from_secs(3);
@@ -70,7 +67,7 @@ pub(super) async fn until_done(
     goal: Goal,
     how: WaitArgs,
 ) -> Result<(), CliError> {
-    poll_until_done(client, name, goal, how, LOOK).await
+    poll_until_done(client, name, goal, how, &Pace::new(LOOK)).await
 }
 
 /// Waits for the changes of several agents at the same time, and yields each result as soon as it is known.
@@ -79,12 +76,10 @@ pub(super) fn until_each_done(
     goals: Vec<(String, Goal)>,
     how: WaitArgs,
 ) -> impl Stream<Item = Result<(), CliError>> {
-    let period = LOOK * goals.len().div_ceil(POLLS_PER_LOOK) as u32;
-    let waits = goals.into_iter().filter(|_| !how.no_wait).enumerate();
-    FuturesUnordered::from_iter(waits.map(|(number, (name, goal))| async move {
-        // This spreads the polls over the period.
-        sleep(LOOK * (number / POLLS_PER_LOOK) as u32).await;
-        poll_until_done(client, &name, goal, how, period).await
+    let pace = Arc::new(Pace::new(LOOK));
+    FuturesUnordered::from_iter(goals.into_iter().map(|(name, goal)| {
+        let pace = pace.clone();
+        async move { poll_until_done(client, &name, goal, how, &pace).await }
     }))
 }
 
@@ -93,7 +88,7 @@ async fn poll_until_done(
     name: &str,
     goal: Goal,
     how: WaitArgs,
-    period: Duration,
+    pace: &Pace,
 ) -> Result<(), CliError> {
     if how.no_wait {
         return Ok(());
@@ -105,27 +100,28 @@ async fn poll_until_done(
     };
     let began = Instant::now();
     let print = |line: String| eprintln!("{line}");
-    let exists = observing(client, name, goal, seconds, period, |_| (), print).await?;
+    let exists = observing(client, name, goal, seconds, pace, |_| (), print).await?;
     if exists {
-        eprintln!("done after {:.1} s", began.elapsed().as_secs_f64());
+        eprintln!("{name}: done after {:.1} s", began.elapsed().as_secs_f64());
     }
     Ok(())
 }
 
-/// Polls the agent every `period` until the goal is reached, and passes each view to `observe` and each new status line to
+/// Polls the agent at this `pace` until the goal is reached, and passes each view to `observe` and each new status line to
 /// `report`. Returns whether the agent still exists.
 pub(crate) async fn observing(
     client: &Client,
     name: &str,
     mut goal: Goal,
     seconds: u64,
-    period: Duration,
+    pace: &Pace,
     observe: impl Fn(&AgentView),
     report: impl Fn(String),
 ) -> Result<bool, CliError> {
     let (began, mut shown, mut room) = (Instant::now(), BTreeMap::new(), RoomWatch::default());
     let mut placed = BTreeMap::new();
     let left = || Duration::from_secs(seconds).saturating_sub(began.elapsed());
+    let mut poller = pace.join().await;
     while let Some(agent) = look(client, name, left()).await? {
         observe(&agent);
         for replica in &agent.replicas {
@@ -157,11 +153,11 @@ pub(crate) async fn observing(
             let unreachable = agent.replicas.iter().find(|replica| is_not_listening(replica));
             let reason = unreachable.map_or(agent.reason.as_str(), |replica| replica.reason.as_str());
             return Err(CliError::local(
-                format!("the change is not done after {seconds} s: {reason}"),
+                format!("the change of {name} is not done after {seconds} s: {reason}"),
                 next,
             ));
         }
-        sleep(period).await;
+        poller.pause(left()).await;
     }
     goal.after_removal(name).map(|()| false)
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{DeployArgs, details::Details, startup};
 use crate::{
     CliError,
-    agents::{find, goal::Goal, job, wait},
+    agents::{find, goal::Goal, job, pace::Pace, wait},
     client::{AgentAction, Client, Condition, LogFilter, Page, types::AgentView},
     model::{AgentSpec, BundleId, Labels, OutputSource, Timestamp, text::escaped},
     project::{
@@ -224,7 +224,7 @@ async fn remove_job(client: &Client, spec: &AgentSpec, args: &DeployArgs) -> Res
     let goal = Goal::of(AgentAction::Delete, removed.revision);
     let details = Details::new(args.verbose);
     let observe = |_: &AgentView| details.record_progress(0, Instant::now());
-    wait::observing(client, name, goal, args.wait, POLL, observe, |line| {
+    wait::observing(client, name, goal, args.wait, &Pace::new(POLL), observe, |line| {
         details.add(line)
     })
     .await

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{DeployArgs, details::Details};
 use crate::{
     CliError,
-    agents::{goal::Goal, submit::Submitted, wait},
+    agents::{goal::Goal, pace::Pace, submit::Submitted, wait},
     client::{
         AgentAction, Client, ClientError, ExecTarget, LogFilter,
         types::{AgentView, LogLine, ReplicaView},
@@ -69,13 +69,13 @@ async fn until_healthy(
             |replica: &&ReplicaView| change.runs_in(replica) && replica.state == AgentState::Running;
         details.record_progress(agent.replicas.iter().filter(is_ready).count(), Instant::now());
     };
-    let goal = goal.running().promptly();
+    let (goal, pace) = (goal.running().promptly(), Pace::new(POLL));
     let mut waiting = pin!(wait::observing(
         client,
         &change.spec.name,
         goal,
         seconds,
-        POLL,
+        &pace,
         observe,
         |line| details.add(line)
     ));

@@ -180,25 +180,24 @@ async fn a_signal_to_run_removes_its_job() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_with_several_names_changes_all_before_it_waits_for_any() {
     let stage = Stage::with_processes(&["a"]).await;
-    let ignores_term = "trap '' TERM; echo started; while :; do sleep 1; done";
+    let ignores_term = "trap '' TERM; echo $$; while :; do sleep 1; done";
     stage
         .deploy("slow", ignores_term, json!({"stop_grace_seconds": 600}))
         .await;
     stage.deploy("quick", IDLE, json!({})).await;
     stage.running("quick").await;
-    let has_started = async || stage.fed("agent logs slow", b"").await.stdout == b"started\n";
+    let has_started = async || !stage.fed("agent logs slow", b"").await.stdout.is_empty();
     stage.cluster.eventually("it ignores TERM", has_started).await;
 
     let waiting = begin(&stage, "agent stop slow absent quick --wait=600s").await;
     stage.reaches("quick", AgentState::Stopped, "").await;
     stage.reaches("slow", AgentState::Stopping, "").await;
-    // This undoes the change, which ends its wait.
-    stage.ok("agent start slow --no-wait").await;
+    let pid = stage.ok("agent logs slow").await;
+    send_signal(pid.trim().parse().unwrap(), Signal::SIGKILL);
     let output = waiting.wait_with_output().await.unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{errors}");
-    assert!(
-        errors.contains("`absent`") && errors.contains("slow was started"),
-        "{errors}"
-    );
+    assert_eq!(output.status.code(), Some(3), "{errors}");
+    for expected in ["`absent`", "slow: done after", "quick: done after"] {
+        assert!(errors.contains(expected), "{errors}");
+    }
 }
