@@ -263,7 +263,7 @@ impl<C: RaftTypeConfig> Writer<C> {
             turn.result = self.settle(&mut turn);
         }
         complete(turn.done, &turn.result);
-        // This comes after the callbacks, so that no write waits for it.
+        // This comes after the callbacks, so that this turn's writes do not wait for it.
         if let Err(e) = turn.result.and_then(|()| self.disk.catch_up()) {
             self.fail("writing the log", &e);
         }

@@ -65,7 +65,7 @@ pub trait LogDisk: Send + Sync + 'static {
     /// Makes everything before it durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Called after each turn, when nobody is waiting for the disk. It does the work that a `sync` has put off.
+    /// Called after a turn's writes are acknowledged. It does the work that a `sync` has put off.
     fn catch_up(&self) -> io::Result<()> {
         Ok(())
     }

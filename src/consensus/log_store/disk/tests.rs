@@ -154,6 +154,7 @@ fn random_changes_are_readable_at_once_and_survive_several_passes_over_the_journ
         );
         if step % 4 == 0 {
             disk.sync().unwrap();
+            disk.catch_up().unwrap();
         }
         if step % 200 == 0 {
             assert!(recovered(&copy(dir.path())) == expected, "step {step}");
