@@ -67,7 +67,7 @@ pub(super) async fn until_done(
     goal: Goal,
     how: WaitArgs,
 ) -> Result<(), CliError> {
-    poll_until_done(client, name, goal, how, &Pace::new(LOOK)).await
+    poll_until_done(client, name, goal, how, &Pace::new(LOOK), "").await
 }
 
 /// Waits for the changes of several agents at the same time, and yields each result as soon as it is known.
@@ -79,7 +79,7 @@ pub(super) fn until_each_done(
     let pace = Arc::new(Pace::new(LOOK));
     FuturesUnordered::from_iter(goals.into_iter().map(|(name, goal)| {
         let pace = pace.clone();
-        async move { poll_until_done(client, &name, goal, how, &pace).await }
+        async move { poll_until_done(client, &name, goal, how, &pace, &format!("{name}: ")).await }
     }))
 }
 
@@ -89,6 +89,7 @@ async fn poll_until_done(
     goal: Goal,
     how: WaitArgs,
     pace: &Pace,
+    label: &str,
 ) -> Result<(), CliError> {
     if how.no_wait {
         return Ok(());
@@ -102,7 +103,7 @@ async fn poll_until_done(
     let print = |line: String| eprintln!("{line}");
     let exists = observing(client, name, goal, seconds, pace, |_| (), print).await?;
     if exists {
-        eprintln!("{name}: done after {:.1} s", began.elapsed().as_secs_f64());
+        eprintln!("{label}done after {:.1} s", began.elapsed().as_secs_f64());
     }
     Ok(())
 }
@@ -153,7 +154,10 @@ pub(crate) async fn observing(
             let unreachable = agent.replicas.iter().find(|replica| is_not_listening(replica));
             let reason = unreachable.map_or(agent.reason.as_str(), |replica| replica.reason.as_str());
             return Err(CliError::local(
-                format!("the change of {name} is not done after {seconds} s: {reason}"),
+                format!(
+                    "the change of {} is not done after {seconds} s: {reason}",
+                    agent.name
+                ),
                 next,
             ));
         }
