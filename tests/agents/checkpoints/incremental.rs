@@ -183,6 +183,9 @@ async fn a_running_replica_replaces_a_save_that_the_managers_have_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_does_not_wait_for_a_save_that_the_managers_have_lost() {
     let mut stage = deployed(Stage::with_processes(&[]).await).await;
+    // With another file in an earlier blob, the new save does not happen to recreate the lost one.
+    inside(&stage, "printf wednesday >diary").await;
+    await_saved(&stage, "wednesday").await;
     inside(&stage, "printf thursday >notes").await;
     // The save at an exit stays in the history when a later one follows it.
     stage.ok("agent restart app --wait").await;
