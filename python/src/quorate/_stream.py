@@ -19,7 +19,8 @@ T = TypeVar("T")
 
 # A manager says something at least so often, in seconds.
 KEEP_ALIVE = 15
-LONGEST_LINE = 2 << 20
+LONGEST_EVENT = 2 << 20
+READ_BYTES = 64 << 10
 
 
 class Stream(Generic[T]):
@@ -33,6 +34,9 @@ class Stream(Generic[T]):
         self._ready: deque[T] = deque()
         self._ended = False
         self._last_id: str | None = None
+        # The complete events that the connection has delivered, and the beginning of the next one.
+        self._unparsed: deque[bytes] = deque()
+        self._partial = b""
 
     def __iter__(self) -> Stream[T]:
         return self
@@ -68,7 +72,9 @@ class Stream(Generic[T]):
     def _hang_up(self) -> None:
         if self._wire:
             self._wire.close()
-        self._wire = None
+        self._wire, self._partial = None, b""
+        # The next connection starts after the last event that was parsed.
+        self._unparsed.clear()
 
     def _fill(self) -> None:
         with self._reading:
@@ -97,15 +103,18 @@ class Stream(Generic[T]):
 
     def _take_event(self, wire: Wire) -> bool:
         """Reads one event, and says whether the connection still stands."""
-        fields: dict[str, str] = {}
-        with suppress(*BROKEN), abortable(wire.socket):
-            while (line := wire.answer.readline(LONGEST_LINE)).endswith(b"\n"):
-                if not line.strip():
-                    self._note(fields)
-                    return True
-                name, _, value = line.decode().partition(":")
-                fields[name] = value.strip()
-        return False
+        while not self._unparsed:
+            data = b""
+            # `readline` would take several times as long as all the rest.
+            with suppress(*BROKEN), abortable(wire.socket):
+                data = wire.answer.read1(READ_BYTES)
+            if not data or len(self._partial) > LONGEST_EVENT:
+                return False
+            *events, self._partial = (self._partial + data).split(b"\n\n")
+            self._unparsed.extend(events)
+        lines = (line.partition(":") for line in self._unparsed.popleft().decode().split("\n"))
+        self._note({name: value.strip() for name, _, value in lines})
+        return True
 
     def _note(self, fields: dict[str, str]) -> None:
         self._last_id = fields.get("id", self._last_id)
