@@ -63,12 +63,13 @@ pub struct PolicyFields {
     /// Whether agents run as the image's user, often root, without isolation from the runner and from each other [default: false]
     #[arg(long, value_name = "BOOL")]
     as_image_user: Option<bool>,
-    /// Let Compose services run as any user and mount project files (image-user), publish ports (publish), use any volume or
-    /// network (external), mount paths of the machine (host-paths) or be privileged (privileges). The last two amount to root
-    /// access to the engines' machines (repeatable)
+    /// Let agents publish ports (publish). Let Compose services run as any user and mount project files (image-user), use any
+    /// volume or network (external), mount paths of the machine (host-paths) or be privileged (privileges). The last two amount
+    /// to root access to the engines' machines (repeatable)
     #[arg(long, value_name = "GRANT", value_parser = grant, value_delimiter = ',')]
     grant: Vec<Grant>,
-    /// Withdraw a grant; existing containers keep running, but are not replaced (repeatable)
+    /// Withdraw a grant; existing containers keep running, but are not replaced. Withdrawing `publish` also closes the published
+    /// ports, and restarts their replicas at once (repeatable)
     #[arg(long, value_name = "GRANT", value_parser = grant, value_delimiter = ',')]
     revoke: Vec<Grant>,
 }
