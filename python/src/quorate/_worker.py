@@ -69,14 +69,14 @@ class Worker:
         state: dict[str, Any] | None = None,
         *,
         effect_once: bool = True,
-        prefetch: int | None = None,
+        prefetch: int = 0,
         heartbeat_seconds: float | None = 1,
     ) -> None:
         """Makes no call yet.
 
         `state` is the JSON that a replica begins with. It is kept in checkpoints. With `effect_once` each change is saved
         before its message is acknowledged; without, the state is saved when the spec's `checkpoint.every` asks, and at
-        the end. `prefetch` messages are taken at a time, and share a checkpoint. Without it, the only replica of an agent with
+        the end. `prefetch` messages are taken at a time, and share a checkpoint. With 0, the only replica of an agent with
         `state` chooses the number from the speed of its handlers, and any other takes one.
         """
         super().__init__()
@@ -85,7 +85,7 @@ class Worker:
         self.stopping = False
         """Whether the process was told to stop. A long handler may look at it."""
         self._has_state, self._effect_once = state is not None, effect_once
-        self._prefetch, self._adapts_prefetch = 1 if prefetch is None else prefetch, prefetch is None and self._has_state
+        self._prefetch, self._adapts_prefetch = prefetch or 1, not prefetch and self._has_state
         self._heartbeat_seconds = heartbeat_seconds
         # Without a runner there is nothing else to do, so these wait for it for as long as it takes.
         self._runner = to_runner(math.inf)
