@@ -1,7 +1,6 @@
 """What schemathesis can't read out of the description."""
 
 import ipaddress
-import re
 
 import schemathesis
 from schemathesis import GenerationMode
@@ -85,10 +84,6 @@ def filter_case(context, case):
     cidrs = body.get("cidrs") if isinstance(body, dict) else None
     is_foreign = isinstance(cidrs, list) and not all(map(is_network, cidrs))
     operation = case.operation.definition.raw["operationId"]
-    # A revision has 64 bits and an event's index 32, which the patterns of event ids and ETags do not say.
-    ids = [query.get("after"), query.get("before"), *map((case.headers or {}).get, ("Last-Event-ID", "If-Match", "If-None-Match"))]
-    if any(re.search(r"[0-9]{20}|\.[0-9]{10}", str(one)) for one in ids):
-        return False
     # A deleted config can be watched, which the check for access after a deletion takes for a fault.
     if operation == "configs.get" and "watch" in query and case.meta and case.meta.phase.name == "stateful":
         return False

@@ -83,7 +83,7 @@ impl Serialize for EventId {
 text_schema!(
     EventId,
     "An event's position: a revision and an index among its events. A revision alone is the position after all of its events.",
-    "^[0-9]+(\\.[0-9]+)?$",
+    "^[0-9]{1,19}(\\.[0-9]{1,9})?$",
     LONGEST
 );
 
