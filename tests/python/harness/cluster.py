@@ -123,6 +123,8 @@ class Cluster(dev.Cluster):
         defaults = {"command": "quorate", "args": ["example-agent", *flags], "update": {"settle_seconds": 0, "max_parallel": 3}}
         # A slow machine must not expire the lease of an exclusive agent.
         defaults["on_disconnect"] = "at_least_once"
+        # Such replicas would otherwise move by themselves, for example after a test has moved another one.
+        defaults["rebalance"] = False
         if self.with_docker:
             # The pool's image has none of these programs.
             defaults["constraints"] = "!pool"
