@@ -249,7 +249,7 @@ impl Core {
         }
     }
 
-    async fn answer_proposals(&self, proposals: Vec<Proposal>) -> Vec<Result<Reply, ForwardError>> {
+    async fn answer_proposals(&self, proposals: Vec<Arc<Proposal>>) -> Vec<Result<Reply, ForwardError>> {
         #[cfg(feature = "planted")]
         let proposals = if planted!(IdempotencyIgnoredOnForward) {
             super::replication::injected_bugs::without_keys(proposals)

@@ -54,7 +54,7 @@ pub fn peer_frames(data: &[u8]) {
             if asked.id == Propose::ID
                 && let Ok(Propose(proposals)) = postcard::from_bytes(&asked.body)
             {
-                proposals.iter().for_each(&mut apply);
+                proposals.iter().for_each(|proposal| apply(proposal));
             }
         }),
         3 => frames::<(u64, ResponseFrame)>(rest, MAX_FRAME_BYTES, |_| {}),
@@ -197,7 +197,7 @@ pub fn peer_seeds() -> Vec<Vec<u8>> {
     seeds.push([&[1], &frame(&open)[..]].concat());
     let vote = Vote::new_committed(3, 1);
     let asked = [
-        asked(&Propose(proposals())),
+        asked(&Propose(proposals().into_iter().map(Into::into).collect())),
         asked(&ReadIndex(vote)),
         asked(&VoteRpc(
             openraft::raft::VoteRequest::new(vote, Some(log_id(2, 9))).into(),

@@ -54,7 +54,8 @@ pub(super) const READ_QUEUE: usize = 16 * 1024;
 /// A proposal on its way, with the place for its answer.
 #[derive(Debug)]
 pub(super) struct Pending {
-    pub proposal: Proposal,
+    /// Shared, so that it is not copied on its way to the leader.
+    pub proposal: Arc<Proposal>,
     /// Of the proposal, in a frame.
     pub bytes: usize,
     pub deadline: Instant,

@@ -16,13 +16,15 @@ use crate::{
 static AHEAD: Mutex<Option<(u64, State)>> = Mutex::const_new(None);
 
 /// Proposals whose retries nobody recognizes.
-pub(crate) fn without_keys(mut proposals: Vec<Proposal>) -> Vec<Proposal> {
-    proposals.iter_mut().for_each(|proposal| proposal.key = None);
+pub(crate) fn without_keys(mut proposals: Vec<Arc<Proposal>>) -> Vec<Arc<Proposal>> {
+    proposals
+        .iter_mut()
+        .for_each(|proposal| Arc::make_mut(proposal).key = None);
     proposals
 }
 
 /// Appends proposals and answers what they will come to, if all goes well.
-pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) -> Vec<ForwardResult> {
+pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Arc<Proposal>>) -> Vec<ForwardResult> {
     let refused = |count| (0..count).map(|_| ForwardResult::NotTaken).collect();
     if !matches!(core.route(), Route::Here) {
         return refused(proposals.len());
@@ -35,7 +37,9 @@ pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) ->
         (metrics.current_term, metrics.last_log_index.unwrap_or(0))
     };
     let now = core.log_time().await;
-    proposals.iter_mut().for_each(|proposal| proposal.at = now);
+    proposals
+        .iter_mut()
+        .for_each(|proposal| Arc::make_mut(proposal).at = now);
     let mut state = match ahead.take() {
         Some((then, state)) if then == term && state.revision() >= last => state,
         _ => core.shared.lock().clone(),
@@ -48,7 +52,7 @@ pub(super) async fn answered_early(core: &Core, mut proposals: Vec<Proposal>) ->
         .collect();
     if core
         .raft
-        .client_write_many(proposals.into_iter().map(Arc::new), WriteOption::default())
+        .client_write_many(proposals, WriteOption::default())
         .await
         .is_err()
     {

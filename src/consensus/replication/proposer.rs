@@ -194,7 +194,7 @@ impl Pending {
 /// Offers a batch to the raft core here. Returns what was not taken.
 async fn offer_here(core: &Core, batch: Vec<Pending>) -> Vec<Pending> {
     let deadline = latest(&batch);
-    let proposals = batch.iter().map(|p| p.proposal.clone()).collect();
+    let proposals = batch.iter().map(|p| Arc::clone(&p.proposal)).collect();
     let offers = admit(core, proposals, deadline).await;
     batch
         .into_iter()
@@ -204,7 +204,7 @@ async fn offer_here(core: &Core, batch: Vec<Pending>) -> Vec<Pending> {
 }
 
 /// Appends the proposals that there is room for, and waits for each one's fate until `deadline`.
-async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<ForwardResult> {
+async fn admit(core: &Core, proposals: Vec<Arc<Proposal>>, deadline: Instant) -> Vec<ForwardResult> {
     // A repeat adds nothing: it gets the first answer.
     let repeats = |one: &Proposal| {
         one.key
@@ -212,10 +212,10 @@ async fn admit(core: &Core, proposals: Vec<Proposal>, deadline: Instant) -> Vec<
             .is_some_and(|key| first_answer(core, key).is_some())
     };
     let (mut refused, mut admitted) = (Vec::with_capacity(proposals.len()), proposals);
-    admitted.retain_mut(|one| {
+    admitted.retain(|one| {
         let why = core.rooms.refuses(one).filter(|_| !repeats(one));
         let is_admitted = why.is_none();
-        refused.push(why.map(|why| (why, one.key.take())));
+        refused.push(why.map(|why| (why, one.key.clone())));
         is_admitted
     });
     let appended = async {
@@ -267,7 +267,7 @@ async fn all_applied(core: &Core, deadline: Instant) -> bool {
 }
 
 /// Appends proposals and waits for each one's fate until `deadline`.
-async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) -> Vec<ForwardResult> {
+async fn append(core: &Core, mut proposals: Vec<Arc<Proposal>>, deadline: Instant) -> Vec<ForwardResult> {
     planted!(CommitOnAppend => return super::injected_bugs::answered_early(core, proposals).await;);
     let count = proposals.len();
     if core.log.is_full() {
@@ -275,11 +275,13 @@ async fn append(core: &Core, mut proposals: Vec<Proposal>, deadline: Instant) ->
     }
     // One clock for all: the leader's. A follower's that is wrong must not move log time.
     let now = core.log_time().await;
-    proposals.iter_mut().for_each(|proposal| proposal.at = now);
+    proposals
+        .iter_mut()
+        .for_each(|proposal| Arc::make_mut(proposal).at = now);
     let mut offers = Vec::with_capacity(count);
     let mut results = match core
         .raft
-        .client_write_many(proposals.into_iter().map(Arc::new), WriteOption::default())
+        .client_write_many(proposals, WriteOption::default())
         .await
     {
         // Fused: raft that stops ends it early, and it may not be asked again then.
@@ -325,7 +327,7 @@ async fn ask_leader(
     links: &LeaderLinks,
     batch: Vec<Pending>,
 ) -> Result<Vec<Pending>, Vec<Pending>> {
-    let proposals = Propose(batch.iter().map(|p| p.proposal.clone()).collect());
+    let proposals = Propose(batch.iter().map(|p| Arc::clone(&p.proposal)).collect());
     let limit = latest(&batch).saturating_duration_since(Instant::now()) + MARGIN;
     let settle_all = |batch: Vec<Pending>, offered: &dyn Fn() -> ForwardResult| {
         batch
@@ -371,7 +373,7 @@ async fn ask_leader(
 /// The leader's side of a forwarded batch: one offer, and no passing on, so that no frame circles.
 pub(crate) async fn take_forwarded(
     core: &Core,
-    proposals: Vec<Proposal>,
+    proposals: Vec<Arc<Proposal>>,
 ) -> Vec<Result<Reply, ForwardError>> {
     let into_result = |offered| match offered {
         ForwardResult::Answered(reply) => Ok(reply),

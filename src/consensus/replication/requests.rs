@@ -1,5 +1,7 @@
 //! The requests that consensus sends to other managers, and their responses.
 
+use std::sync::Arc;
+
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +48,7 @@ question!(Transfer, 13, TransferLeaderResponse<TypeConfig>);
 
 /// Proposals on their way to the leader. Each has an answer of its own.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Propose(pub Vec<Proposal>);
+pub(crate) struct Propose(pub Vec<Arc<Proposal>>);
 question!(Propose, 14, Vec<Result<Reply, ForwardError>>);
 
 /// An index for reads, with the vote of the manager that asks, taken after its reads arrived.

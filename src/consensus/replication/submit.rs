@@ -70,7 +70,7 @@ impl Consensus {
         let clients = proposal.by.is_client().then(|| place(&self.shared.client_places));
         let place = (place(&self.shared.places)?, clients.transpose()?);
         let pending = Pending {
-            proposal,
+            proposal: Arc::new(proposal),
             bytes,
             deadline: Instant::now() + DEADLINE,
             uncertain: false,

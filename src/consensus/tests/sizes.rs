@@ -188,7 +188,7 @@ async fn a_proposal_that_the_leader_can_t_read_fails_alone() {
             command,
         };
         let pending = handle::Pending {
-            proposal,
+            proposal: proposal.into(),
             bytes: 100,
             deadline: Instant::now() + DEADLINE,
             uncertain: false,
