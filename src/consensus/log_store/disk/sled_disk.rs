@@ -222,8 +222,15 @@ impl LogDisk for SledDisk {
     }
 
     /// Reports an error of sled's background writes. Sled never recovers from one, but would return it only from the next write.
+    ///
+    /// Sled only logs a failure of its periodic `fsync`, although the data is lost. Linux reports that failure to the next sync of
+    /// each other handle of the file too, and with the journal the next [`Self::sync`] can be hours away. So this syncs as well.
+    /// See `EIO` in <https://man7.org/linux/man-pages/man2/fsync.2.html>.
     fn tick(&self) -> io::Result<()> {
-        guard(|| self.db.context.global_error())
+        guard(|| self.db.context.global_error())?;
+        planted!(SkipFlush => return Ok(()););
+        planted!(SkipFsync => return Ok(()););
+        self.file.sync_data()
     }
 }
 
@@ -324,4 +331,19 @@ fn sync_created(dir: &Path, db: &File) -> io::Result<()> {
     File::open(dir.join("conf"))?.sync_all()?;
     db.sync_all()?;
     sync_dir(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tick_reports_that_the_file_cannot_be_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = SledDisk::open(dir.path()).unwrap();
+        disk.tick().unwrap();
+        // Each sync of this device fails.
+        disk.file = File::open("/dev/null").unwrap();
+        assert_eq!(disk.tick().unwrap_err().kind(), io::ErrorKind::InvalidInput);
+    }
 }
