@@ -162,7 +162,8 @@ async fn pause(ctx: &NemesisContext, engine: &Engine) -> Result<Effect> {
             .is_some_and(|record| record.adopted && ready(record.state))
         {
             let processes = engine.processes(id).await?;
-            let runners = processes.iter().filter(|line| line.contains(" runner"));
+            // The space excludes `runner-exec`, which starts an agent.
+            let runners = processes.iter().filter(|line| line.contains(" runner "));
             let runners = runners.count();
             break (runners != 1).then(|| format!("{runners} runners are in one container: {processes:?}"));
         }
