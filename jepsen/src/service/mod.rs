@@ -75,7 +75,11 @@ pub fn spec(files: &AgentFiles, name: &str, version: &str) -> Result<AgentSpec, 
     });
     match name {
         CHAT => (spec["keyed"], spec["expose"]) = (json!(true), json!({"protocol": "keys"})),
-        NOTES | DRAFTS => spec["checkpoint"] = json!({"directory": true, "every_seconds": 3}),
+        NOTES | DRAFTS => {
+            spec["checkpoint"] = json!({"directory": true, "every_seconds": 3});
+            // With `sync`, these could not acknowledge a file while their saves fail, so a stop would have none to lose.
+            spec["sync"] = json!(false);
+        }
         _ => {}
     }
     // The `files` workloads cover kept files.
