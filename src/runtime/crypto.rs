@@ -2,11 +2,7 @@
 
 use rustls::crypto::CryptoProvider;
 
-/// The provider that uses ring, which also encrypts secrets and verifies signatures.
-#[expect(
-    deprecated,
-    reason = "the provider with post-quantum key exchange would add a second cryptographic library"
-)]
+/// The provider that uses AWS-LC, which also encrypts secrets and verifies signatures. It prefers post-quantum key exchange.
 pub fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

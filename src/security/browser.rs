@@ -8,7 +8,7 @@
 
 use std::{fmt, str::FromStr};
 
-use ring::aead::{Aad, MAX_TAG_LEN, NONCE_LEN, Nonce};
+use aws_lc_rs::aead::{Aad, MAX_TAG_LEN, NONCE_LEN, Nonce};
 use zeroize::Zeroizing;
 
 use super::{

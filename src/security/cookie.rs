@@ -2,8 +2,8 @@
 //!
 //! They are encrypted with the latest key only. So replacing the CA, as the removal of a manager does, ends all sessions.
 
+use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
 use data_encoding::BASE64URL_NOPAD;
-use ring::aead::{Aad, NONCE_LEN, Nonce};
 use serde::{Serialize, de::DeserializeOwned};
 use zeroize::Zeroizing;
 

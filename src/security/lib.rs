@@ -80,7 +80,7 @@ const MANAGER_ORG: &str = "quorate-manager";
 /// The organisation in a runner's certificate.
 const RUNNER_ORG: &str = "quorate-runner";
 
-/// Makes ring the process's crypto provider. Needed before anything uses TLS; may be called again.
+/// Installs the process's crypto provider. Call it before anything uses TLS. Later calls do nothing.
 pub fn install_crypto() {
     // An error says that a provider is installed already, which is what is wanted.
     let _ = quorate_runtime::crypto::provider().install_default();

@@ -4,8 +4,8 @@
 //! log or snapshot, and is replaced together with the CA: so also when a manager is removed. The secret's name is
 //! authenticated with it, so that no value passes for another secret's.
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use bytes::Bytes;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use super::{Ca, Keyring, SecurityError};

@@ -64,7 +64,7 @@ impl Endpoint {
         let provider = Arc::new(quorate_runtime::crypto::provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .context("ring has no protocol version in common with rustls")?
+            .context("the provider has no protocol version in common with rustls")?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![protocol.as_bytes().to_vec()];

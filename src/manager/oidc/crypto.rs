@@ -1,16 +1,16 @@
-//! A crypto provider for `jsonwebtoken` that verifies signatures with ring. It cannot sign, and it refuses HMAC.
+//! A crypto provider for `jsonwebtoken` that verifies signatures with AWS-LC. It cannot sign, and it refuses HMAC.
 
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
+    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
+    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
+    UnparsedPublicKey, VerificationAlgorithm,
+};
 use jsonwebtoken::{
     Algorithm, DecodingKey, DecodingKeyKind, EncodingKey,
     crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils},
     errors::{Error, ErrorKind},
     signature,
-};
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
-    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
-    UnparsedPublicKey, VerificationAlgorithm,
 };
 
 static PROVIDER: CryptoProvider = CryptoProvider {
@@ -42,7 +42,7 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
         Algorithm::EdDSA => Scheme::Curve(&ED25519),
         _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
     };
-    Ok(Box::new(RingVerifier {
+    Ok(Box::new(SignatureVerifier {
         algorithm: *algorithm,
         scheme,
         key: key.clone(),
@@ -55,13 +55,13 @@ enum Scheme {
     Curve(&'static dyn VerificationAlgorithm),
 }
 
-struct RingVerifier {
+struct SignatureVerifier {
     algorithm: Algorithm,
     scheme: Scheme,
     key: DecodingKey,
 }
 
-impl signature::Verifier<Vec<u8>> for RingVerifier {
+impl signature::Verifier<Vec<u8>> for SignatureVerifier {
     fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), signature::Error> {
         let verified = match (self.scheme, self.key.kind()) {
             (Scheme::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
@@ -77,13 +77,13 @@ impl signature::Verifier<Vec<u8>> for RingVerifier {
     }
 }
 
-impl JwtVerifier for RingVerifier {
+impl JwtVerifier for SignatureVerifier {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 }
 
-/// Some issuers prefix a modulus with a sign byte (RFC 7518, section 6.3.1.1), which ring rejects.
+/// Some issuers prefix a modulus with a sign byte (RFC 7518, section 6.3.1.1), which AWS-LC rejects.
 fn without_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }

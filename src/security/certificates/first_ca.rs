@@ -9,8 +9,8 @@
 //!
 //! What has to outlive every CA is signed with a secret that is derived from this key: the messages that wait in JetStream.
 
+use aws_lc_rs::hmac;
 use rcgen::{Issuer, KeyPair};
-use ring::hmac;
 use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 

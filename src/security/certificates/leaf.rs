@@ -208,7 +208,7 @@ impl Leaf {
     /// The chain with its key, as TLS shows it.
     pub(crate) fn certified(&self) -> Result<CertifiedKey, SecurityError> {
         let unusable = |error: rustls::Error| SecurityError::pem("a key", error);
-        let key = rustls::crypto::ring::sign::any_supported_type(&self.key).map_err(unusable)?;
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&self.key).map_err(unusable)?;
         let certified = CertifiedKey::new(self.chain.clone(), key);
         certified.keys_match().map_err(unusable)?;
         Ok(certified)

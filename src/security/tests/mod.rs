@@ -1,5 +1,6 @@
 //! Tests real TLS handshakes for every kind of connection, and for every client that must be rejected.
 
+mod key_exchange;
 mod papers;
 mod replaced;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use aws_lc_rs::hmac;
 use axum::http::{Uri, uri::Authority};
 use data_encoding::{BASE64, HEXLOWER};
-use ring::hmac;
 use sha2::{Digest, Sha256};
 
 use super::{Delivery, form};

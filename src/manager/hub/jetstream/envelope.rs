@@ -1,8 +1,8 @@
 //! A message as it is in a stream: HMAC-SHA256 of the rest, and then its recipients and the message.
 
+use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
-use ring::hmac::{self, HMAC_SHA256, Key};
 use serde::{Deserialize, Serialize};
 
 use crate::model::hub::{MailboxId, Message};
