@@ -1,17 +1,17 @@
-//! TLS handshakes, each in its turn.
+//! Queues TLS handshakes, so that a crowd of new connections delays neither other work nor other sources.
 //!
-//! A handshake takes some hundred microseconds of a processor, in two steps: an answer to the first word, and a look at what
-//! came back. When a manager dies, thousands of runners dial another one at once. Were all of them answered side by side,
-//! all would be done late, give up and dial again; and everything else that this process has to do would wait behind them.
+//! A handshake takes a few hundred microseconds of processor time, in two steps: the response to the client's hello, and the
+//! check of the client's reply. When a manager dies, thousands of runners connect to the others at once. If all were served
+//! together, all would finish late, time out and connect again, and the process's other work would wait behind them.
 //!
-//! So all of them are done on one thread, which takes one processor at most, and a fair part where others want it. Few wait in
-//! its line. Those that have begun do not wait for those that have not, and each source has few in the line: who dials a
-//! thousand times gets no more than others.
+//! So all handshakes run on one thread, and only a few steps are runnable at a time. Second steps have their own queue, so a
+//! handshake that has begun does not wait for new ones. Each source has only a few places in either queue.
 
 use std::{
     io,
     sync::{Arc, LazyLock},
     task::Poll,
+    time::{Duration, Instant},
 };
 
 use futures::poll;
@@ -20,6 +20,7 @@ use tokio::{
     net::TcpStream,
     runtime::{Builder, Runtime},
     sync::{Semaphore, SemaphorePermit},
+    task::yield_now,
 };
 use tokio_rustls::{Accept, TlsAcceptor, server::TlsStream};
 use tokio_util::task::AbortOnDropHandle;
@@ -49,6 +50,7 @@ pub struct Handshakes {
     /// Of sources from which somebody known came lately.
     known: Arc<Turns>,
     strangers: Arc<Turns>,
+    longest_wait: Option<Duration>,
 }
 
 /// Turns for steps of handshakes.
@@ -76,10 +78,21 @@ impl Turns {
 }
 
 impl Handshakes {
-    /// Shakes hands with whoever has this permit, in its turn. The caller sets the bound in time.
+    /// Creates queues that reject a connection whose first step has waited for `longest_wait`.
+    ///
+    /// Use it where clients retry. Under overload, the oldest connection is about to time out, so without this limit each
+    /// handshake would begin and none would finish.
+    pub fn with_longest_wait(longest_wait: Duration) -> Self {
+        Self {
+            longest_wait: Some(longest_wait),
+            ..Self::default()
+        }
+    }
+
+    /// Performs the handshake of a connection when its turn comes. The caller must set a timeout.
     ///
     /// # Errors
-    /// When the connection is over, or the handshake fails.
+    /// When the connection is closed, it has waited too long, or the handshake fails.
     pub async fn accept(
         &self,
         permit: &ConnectionPermit,
@@ -91,9 +104,15 @@ impl Handshakes {
         } else {
             &self.strangers
         };
-        // Nothing is prepared for who says nothing.
+        // A silent client costs no TLS state.
         heard(Some(&stream)).await?;
-        let steps = shake_hands(permit.turns().clone(), all.clone(), acceptor.accept(stream));
+        let begin_by = self.longest_wait.map(|wait| Instant::now() + wait);
+        let steps = shake_hands(
+            permit.turns().clone(),
+            all.clone(),
+            begin_by,
+            acceptor.accept(stream),
+        );
         match &*THREAD {
             Some(thread) => AbortOnDropHandle::new(thread.spawn(steps))
                 .await
@@ -107,15 +126,25 @@ impl Handshakes {
 async fn shake_hands(
     of_source: Arc<Turns>,
     all: Arc<Turns>,
+    begin_by: Option<Instant>,
     mut handshake: Accept<TcpStream>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut has_begun = false;
     loop {
-        // Who says nothing waits for no turn. What this side says fits into the system's buffer.
+        // A silent client holds no turn. Only reads can block, because our messages fit into the socket's buffer.
         heard(handshake.get_ref()).await?;
         let _of_source = of_source.wait(has_begun).await?;
         let _of_all = all.wait(has_begun).await?;
-        // It may have given up meanwhile: a step with nobody would cost the next one its turn.
+        if !has_begun && begin_by.is_some_and(|latest| Instant::now() >= latest) {
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "too many handshakes are waiting",
+            ));
+        }
+        // A step never suspends, so on one thread the turns would always be free, and the runtime's single queue would decide
+        // the order. Yielding with the turns held moves the other connections from that queue into these.
+        yield_now().await;
+        // The client may have given up meanwhile.
         heard(handshake.get_ref()).await?;
         if let Poll::Ready(done) = poll!(&mut handshake) {
             return done;
@@ -135,61 +164,5 @@ async fn heard(stream: Option<&TcpStream>) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{sync::Mutex, thread};
-
-    use rustls::{
-        ClientConfig, RootCertStore, ServerConfig,
-        server::{ClientHello, ResolvesServerCert},
-        sign::CertifiedKey,
-    };
-    use tokio::net::TcpListener;
-    use tokio_rustls::TlsConnector;
-
-    use super::*;
-    use crate::admission::{Bounds, ConnectionLimits};
-
-    /// Has no certificate, and notes on which thread it was asked for one.
-    #[derive(Debug, Default)]
-    struct Nobody(Mutex<Vec<String>>);
-
-    impl ResolvesServerCert for Nobody {
-        fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-            let thread = thread::current().name().unwrap_or_default().to_owned();
-            self.0.lock().unwrap().push(thread);
-            None
-        }
-    }
-
-    /// Heartbeats stood in one line with the handshakes of thousands.
-    #[tokio::test]
-    async fn nothing_else_waits_behind_handshakes() {
-        let (provider, asked) = (
-            Arc::new(quorate_runtime::crypto::provider()),
-            Arc::new(Nobody::default()),
-        );
-        let client = ClientConfig::builder_with_provider(provider.clone());
-        let client = client.with_safe_default_protocol_versions().unwrap();
-        let client = client.with_root_certificates(RootCertStore::empty());
-        let connector = TlsConnector::from(Arc::new(client.with_no_client_auth()));
-        let server = ServerConfig::builder_with_provider(provider);
-        let server = server.with_safe_default_protocol_versions().unwrap();
-        let server = server.with_no_client_auth().with_cert_resolver(asked.clone());
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (accepted, from) = listener.accept().await.unwrap();
-        let limits = ConnectionLimits::new(Bounds {
-            connections: 1,
-            strangers: 1,
-            of_one_source: 1,
-        });
-        let (permit, handshakes) = (limits.admit(from.ip()).unwrap(), Handshakes::default());
-        let acceptor = TlsAcceptor::from(Arc::new(server));
-        let (refused, failed) = tokio::join!(
-            connector.connect("nobody.example".try_into().unwrap(), stream),
-            handshakes.accept(&permit, &acceptor, accepted)
-        );
-        assert!(refused.is_err() && failed.is_err());
-        assert_eq!(*asked.0.lock().unwrap(), ["handshakes"]);
-    }
-}
+#[path = "handshakes_tests.rs"]
+mod tests;

@@ -56,6 +56,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// From the connection to the end of the first frame.
 const GREETING: Duration = Duration::from_secs(5);
 
+/// The longest wait before a handshake begins. It leaves half of [`GREETING`] to finish, and ends before the runner opens a
+/// second connection.
+const HANDSHAKE_WAIT: Duration = Duration::from_millis(2500);
+
 /// The first frame of who has no certificate, in bytes: a token, a request, some labels.
 const STRANGER_FRAME_BYTES: usize = 64 << 10;
 
@@ -128,7 +132,7 @@ pub(in crate::session) async fn run(
     let port = Arc::new(Port {
         acceptor,
         limits: ConnectionLimits::new(bounds(most)),
-        handshakes: Handshakes::default(),
+        handshakes: Handshakes::with_longest_wait(HANDSHAKE_WAIT),
         newcomers: SourceRates::new(per_second, at_once),
     });
     tokio::select! {
