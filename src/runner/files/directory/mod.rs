@@ -115,6 +115,7 @@ impl Directory {
         let origin = Marker::new(&self.assignment, order, None).origin;
         let claimed = blocking(move || {
             let entry = store.claim(&home, replica)?;
+            remove_archives(&entry)?;
             let legacy = Marker::try_read(&entry)
                 .ok()
                 .flatten()
@@ -276,27 +277,33 @@ impl Directory {
             });
             *saver = followed.await.map_err(|error| not_restored(latest, &error))?;
         }
-        let should_flush = self.status.keeps_through_reboots();
-        let prepared = blocking(move || {
-            remove_archives(&entry)?;
-            // The program syncs only its own writes, and assumes that the files that it finds are on the disk.
-            if should_flush && !marker.synced {
-                marker.record_flush(&entry, flush_entry(&entry));
+        let should_flush = self.status.keeps_through_reboots() && !marker.synced;
+        let finishing = async {
+            let (marker, entry) = blocking(move || {
+                // The program syncs only its own writes, and assumes that the files that it finds are on the disk.
+                if should_flush {
+                    marker.record_flush(&entry, flush_entry(&entry));
+                }
+                (marker, entry)
+            })
+            .await;
+            if let Some(save) = latest.filter(|latest| {
+                order.spec.has_state_dir() && latest.incremental && latest.blob.bytes <= MAX_STATE_DIR_BYTES
+            }) {
+                self.provide_archive(&entry, save.blob.bytes).await;
             }
-            Ok((marker, entry))
-        });
-        let (marker, entry) = prepared.await.map_err(|error| not_restored(latest, &error))?;
-        if let Some(save) = latest.filter(|latest| {
-            order.spec.has_state_dir() && latest.incremental && latest.blob.bytes <= MAX_STATE_DIR_BYTES
-        }) {
-            self.provide_archive(&entry, save.blob.bytes).await;
-        }
-        // Until the directory is open, losing it would go unreported. But a replica without a lease must restart without the managers.
-        let opening = self.await_open(order, &mut saver);
-        let opened = match is_restart && !order.is_exclusive() {
-            true => timeout(REOPENED_WITHIN, opening).await.unwrap_or(Ok(())),
-            false => opening.await,
+            (marker, entry)
         };
+        // Until the directory is open, losing it would go unreported. But a replica without a lease must restart without the managers.
+        let opening = async {
+            let opening = self.await_open(order, &mut saver);
+            match is_restart && !order.is_exclusive() {
+                true => timeout(REOPENED_WITHIN, opening).await.unwrap_or(Ok(())),
+                false => opening.await,
+            }
+        };
+        // One waits for this disk and the other for the managers. Only the marker depends on both.
+        let ((marker, entry), opened) = tokio::join!(finishing, opening);
         // Without a marker, the next runner restores the directory again, so the managers hear of the restore. A cancelled start needs
         // one too: its last save closes the directory.
         let written = blocking(move || marker.write(&entry).and_then(|()| passable(&entry))).await;
