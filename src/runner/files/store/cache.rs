@@ -11,10 +11,7 @@ use std::{
 };
 
 use super::{StateStore, marker::Marker, unused_marker};
-use crate::{
-    agents::removal,
-    files::disk::{entries, ignore_absent},
-};
+use crate::{agents::removal, files::disk::ignore_absent};
 
 const MAX_DIRECTORIES: usize = 1024;
 const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);
@@ -79,7 +76,7 @@ impl StateStore {
                 .unwrap_or_default();
             Some(Cached { entry, marker, age })
         };
-        let mut all = Vec::from_iter(entries(&self.replicas).filter_map(describe));
+        let mut all = Vec::from_iter(self.unclaimed().into_iter().filter_map(describe));
         all.sort_by_key(|one| std::cmp::Reverse(one.age));
         all
     }
@@ -209,5 +206,8 @@ mod tests {
         assert_eq!(all.each_ref().map(|entry| entry.exists()), [true; 3]);
         assert!(store.trim(u64::MAX));
         assert_eq!(all.each_ref().map(|entry| entry.exists()), [false, true, true]);
+        // A scan skips the claimed entry. The next runner has no record of the claim, and finds its owner on the disk.
+        assert_eq!(store.unclaimed(), [all[1].clone()]);
+        assert!(!StateStore::new(agents.path()).trim(u64::MAX));
     }
 }

@@ -15,6 +15,8 @@ pub(crate) mod cache;
 pub(crate) mod marker;
 
 use std::{
+    collections::HashSet,
+    ffi::OsString,
     fs::{self, DirBuilder, Permissions},
     io,
     os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
@@ -60,8 +62,10 @@ const MAX_SET_ASIDE: usize = 256;
 pub(crate) struct StateStore {
     replicas: PathBuf,
     aside: PathBuf,
-    /// Held while a directory changes its owner or its place. A placement can start while its predecessor is being removed.
-    lock: Mutex<()>,
+    /// The entries that this process has claimed and not released. A scan for unused entries skips them without asking the disk.
+    ///
+    /// It is locked while a directory changes its owner or its place. A placement can start while its predecessor is being removed.
+    claimed: Mutex<HashSet<OsString>>,
 }
 
 impl StateStore {
@@ -70,12 +74,20 @@ impl StateStore {
         Self {
             replicas: agents.join(REPLICAS),
             aside: agents.join("set-aside"),
-            lock: Mutex::default(),
+            claimed: Mutex::default(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HashSet<OsString>> {
+        self.claimed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The entries that may have no owner.
+    fn unclaimed(&self) -> Vec<PathBuf> {
+        let mut all = Vec::from_iter(entries(&self.replicas));
+        let claimed = self.lock();
+        all.retain(|entry| !claimed.contains(entry.as_os_str()));
+        all
     }
 
     pub(crate) fn entry(&self, replica: ReplicaId) -> PathBuf {
@@ -156,7 +168,8 @@ impl StateStore {
 
     /// Makes a placement without a process the owner of its replica's entry, and returns the entry. Only the runner can enter it.
     pub(crate) fn claim(&self, home: &Path, replica: ReplicaId) -> io::Result<PathBuf> {
-        let (_lock, entry) = (self.lock(), self.entry(replica));
+        let mut claimed = self.lock();
+        let entry = self.entry(replica);
         let is_legacy = home.join(marker::FILE).exists();
         if !is_legacy && !entry.exists() && entries(&self.aside).count() >= MAX_SET_ASIDE {
             let aside = self.aside.display();
@@ -170,6 +183,7 @@ impl StateStore {
         close(&entry)?;
         fs::write(home.join(CLAIM), file_name(&entry))?;
         fs::write(entry.join(OWNER), file_name(home))?;
+        claimed.insert(entry.clone().into());
         if is_legacy {
             // The marker moves last, so an interrupted move is completed by the next claim.
             if home.join(DIR).exists() {
@@ -240,7 +254,7 @@ impl StateStore {
     /// # Errors
     /// The home may still contain unsaved files.
     pub(crate) fn release(&self, home: &Path) -> io::Result<()> {
-        let lock = self.lock();
+        let mut claimed = self.lock();
         self.set_aside(home)?;
         let Ok(entry) = fs::read_to_string(home.join(CLAIM)).map(|name| self.replicas.join(name)) else {
             return Ok(());
@@ -248,6 +262,7 @@ impl StateStore {
         if fs::read_to_string(entry.join(OWNER)).ok() != Some(file_name(home)) {
             return Ok(());
         }
+        claimed.remove(entry.as_os_str());
         ignore_absent(allow(&self.tmp(&entry), 0o700))?;
         ignore_absent(fs::rename(self.tmp(&entry), home.join("released-tmp")))?;
         if Marker::read(&entry).is_some_and(|marker| marker.dirty || marker.last_save.is_some()) {
@@ -257,7 +272,7 @@ impl StateStore {
             fs::remove_file(entry.join(OWNER))
         } else {
             fs::rename(&entry, home.join("released"))?;
-            drop(lock);
+            drop(claimed);
             // A power cut must not undo the move once the deletion has begun.
             sync_dir(&self.replicas)
         }
@@ -265,7 +280,7 @@ impl StateStore {
 
     /// The unsaved directories that no placement uses, including those that are set aside.
     pub(crate) fn unused(&self) -> Vec<(PathBuf, Marker)> {
-        let all = entries(&self.replicas).chain(entries(&self.aside));
+        let all = self.unclaimed().into_iter().chain(entries(&self.aside));
         all.filter_map(|entry| Some((entry.clone(), unused_marker(&entry).filter(|one| one.dirty)?)))
             .collect()
     }
