@@ -5,6 +5,7 @@
 use std::{
     fs, io,
     path::{Component, Path, PathBuf},
+    sync::OnceLock,
 };
 
 use nix::{
@@ -166,13 +167,30 @@ pub fn is_root_cgroup(dir: &Path) -> bool {
 
 /// An id that changes when the machine restarts. Files that were not synced can be trusted only while it is the same.
 pub fn boot_id() -> String {
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    id.trim().to_owned()
+    // Each save asks for it. Once it is known, a lack of file descriptors cannot be mistaken for a reboot.
+    static KNOWN: OnceLock<String> = OnceLock::new();
+    if KNOWN.get().is_none()
+        && let Ok(id) = fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    {
+        KNOWN.get_or_init(|| id.trim().to_owned());
+    }
+    KNOWN.get().cloned().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_boot_id_stays_the_same_when_no_file_can_be_opened() {
+        let id = boot_id();
+        // Nextest gives each test a process of its own.
+        let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, 0, hard).unwrap();
+        let without_files = boot_id();
+        setrlimit(Resource::RLIMIT_NOFILE, soft, hard).unwrap();
+        assert_eq!((id.len(), &id), (36, &without_files));
+    }
 
     fn root(files: &[(&str, &str)]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

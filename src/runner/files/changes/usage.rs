@@ -5,7 +5,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs,
+    io::{self, Read},
     os::unix::fs::MetadataExt,
     path::Path,
 };
@@ -155,7 +156,9 @@ impl Usage {
                 self.writers.push(writer);
             }
         }
-        let maps = fs::read(thread.join("maps"))?;
+        // Its size is reported as zero, so `fs::read` would begin with 32 bytes, and need ten calls for the smallest process.
+        let mut maps = Vec::with_capacity(16 << 10);
+        fs::File::open(thread.join("maps"))?.read_to_end(&mut maps)?;
         if maps.is_empty() {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -299,10 +302,7 @@ fn runs_a_program(proc: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::Read,
-        process::{Command, Stdio},
-    };
+    use std::process::{Command, Stdio};
 
     use super::*;
 
