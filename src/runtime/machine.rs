@@ -169,12 +169,17 @@ pub fn is_root_cgroup(dir: &Path) -> bool {
 pub fn boot_id() -> String {
     // Each save asks for it. Once it is known, a lack of file descriptors cannot be mistaken for a reboot.
     static KNOWN: OnceLock<String> = OnceLock::new();
-    if KNOWN.get().is_none()
-        && let Ok(id) = fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    read_once(Path::new("/proc/sys/kernel/random/boot_id"), &KNOWN)
+}
+
+/// The trimmed text of a file from its first successful read. It is empty until then.
+fn read_once(file: &Path, known: &OnceLock<String>) -> String {
+    if known.get().is_none()
+        && let Ok(text) = fs::read_to_string(file)
     {
-        KNOWN.get_or_init(|| id.trim().to_owned());
+        known.get_or_init(|| text.trim().to_owned());
     }
-    KNOWN.get().cloned().unwrap_or_default()
+    known.get().cloned().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -182,14 +187,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_boot_id_stays_the_same_when_no_file_can_be_opened() {
-        let id = boot_id();
-        // Nextest gives each test a process of its own.
-        let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        setrlimit(Resource::RLIMIT_NOFILE, 0, hard).unwrap();
-        let without_files = boot_id();
-        setrlimit(Resource::RLIMIT_NOFILE, soft, hard).unwrap();
-        assert_eq!((id.len(), &id), (36, &without_files));
+    fn a_failed_read_is_not_remembered_and_does_not_replace_a_known_id() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, known) = (dir.path().join("boot_id"), OnceLock::new());
+        assert_eq!(read_once(&file, &known), "");
+        fs::write(&file, "first\n").unwrap();
+        assert_eq!(read_once(&file, &known), "first");
+        fs::remove_file(&file).unwrap();
+        assert_eq!(read_once(&file, &known), "first");
     }
 
     fn root(files: &[(&str, &str)]) -> tempfile::TempDir {

@@ -46,6 +46,9 @@ use crate::{
 /// How long the restart of a replica without a lease waits for the managers.
 const REOPENED_WITHIN: Duration = Duration::from_secs(1);
 
+/// A save of up to this size has fewer than 64 entries, and is flushed in about the time that the managers take to open its directory.
+const TINY_BYTES: u64 = 32 << 10;
+
 /// Continues the processes of a placement, which a runner that was killed during a copy has left stopped. Blocks.
 pub(crate) fn thaw(home: &Path, shim: i32) {
     if StateStore::is_used_by(home) {
@@ -302,8 +305,16 @@ impl Directory {
                 false => opening.await,
             }
         };
-        // One waits for this disk and the other for the managers. Only the marker depends on both.
-        let ((marker, entry), opened) = tokio::join!(finishing, opening);
+        // Opening comes last if the rest may take long. It is the last step that notices a stop, and a crash after it is reported as a
+        // loss of writes.
+        let is_tiny = (!keep || cached.is_some())
+            && !order.spec.keeps_code()
+            && !order.spec.keeps_image_changes()
+            && latest.is_none_or(|save| save.blob.bytes <= TINY_BYTES);
+        let ((marker, entry), opened) = match is_tiny {
+            true => tokio::join!(finishing, opening),
+            false => (finishing.await, opening.await),
+        };
         // Without a marker, the next runner restores the directory again, so the managers hear of the restore. A cancelled start needs
         // one too: its last save closes the directory.
         let written = blocking(move || marker.write(&entry).and_then(|()| passable(&entry))).await;
