@@ -14,6 +14,7 @@ use tokio::{
     io::{ReadHalf, WriteHalf, split},
     net::TcpStream,
     runtime::{Builder, Runtime},
+    sync::Semaphore,
     task::JoinSet,
     time::timeout,
 };
@@ -26,9 +27,21 @@ type Stream = TlsStream<Metered<TcpStream>>;
 /// Runs the TLS handshakes. Real runners have processors of their own, so thousands of handshakes must not delay the heartbeats of
 /// the open sessions.
 static HANDSHAKES: LazyLock<Runtime> = LazyLock::new(|| {
-    let runtime = Builder::new_multi_thread().worker_threads(1).build();
+    let mut runtime = Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(1).thread_name("handshakes").build();
     runtime.expect("cannot start a thread for handshakes")
 });
+
+/// Waits until [`HANDSHAKES`] has caught up with the handshakes that have begun.
+///
+/// Real runners do not queue behind each other. If thousands began together on that thread, its own queue would outlast their
+/// timeouts, and they would retry for minutes however fast the managers are. The wait still counts in the gap between heartbeats.
+async fn await_processor() {
+    // Only this many runners begin in each pass through the thread's queue.
+    static TURNS: Semaphore = Semaphore::const_new(16);
+    let _turn = TURNS.acquire().await;
+    let _ = HANDSHAKES.spawn(async {}).await;
+}
 
 /// Why a session was not opened, or is over.
 #[derive(Debug)]
@@ -111,6 +124,7 @@ impl Link {
         tls: &Arc<ClientConfig>,
         meter: &Arc<Meter>,
     ) -> Result<Self, Failure> {
+        await_processor().await;
         let attempt = |address: String| Self::connect(address, tls.clone(), meter);
         let (address, result) = dial_hedged(tour.current(), tour.all(), attempt).await;
         tour.turn_to(&address);
@@ -178,5 +192,23 @@ impl Link {
         timeout(ANSWER, self.next())
             .await
             .map_err(|_| Failure::Slow("slow to answer"))?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{pin::pin, sync::mpsc};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_runner_does_not_begin_while_the_handshake_thread_is_behind() {
+        let ((start, started), (finish, finished)) = (mpsc::channel(), mpsc::channel());
+        HANDSHAKES.spawn(async move { (start.send(()), finished.recv()) });
+        started.recv().unwrap();
+        let mut waiting = pin!(await_processor());
+        assert!(futures::poll!(&mut waiting).is_pending());
+        finish.send(()).unwrap();
+        waiting.await;
     }
 }
