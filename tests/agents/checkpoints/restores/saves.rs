@@ -9,8 +9,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{processes::local_api::LocalApi, stage::Stage};
 
-/// More than anything else that a runner sends on one connection during the test.
-const LARGE: usize = 100_000;
+/// More than anything else that a runner sends on one connection during the test. It must fit into a stream's first window of 32 KiB,
+/// because the relay also holds back the credit for more.
+const LARGE: usize = 30_000;
 
 /// Forwards a connection. Once `LARGE` bytes have gone to the manager, its answers are held back until `cut` ends it.
 async fn relay(mut runner: TcpStream, port: u16, cut: CancellationToken) -> io::Result<()> {
