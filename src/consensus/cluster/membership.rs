@@ -18,7 +18,7 @@ use tokio::{
 };
 use tracing::info;
 
-use super::status::{HEALTHY, followers};
+use super::status::followers;
 use crate::{
     command::ClusterCommand,
     core::{Core, ROUND, Route},
@@ -323,15 +323,21 @@ impl Core {
         let target = match to {
             Some(to) if to == self.me.id => return Ok(()),
             Some(to) if !voters.contains(&to) => return Err(MembershipError::Unknown(to)),
-            Some(to) if !followers(&self.raft).get(&to).is_some_and(|f| f.healthy) => {
+            Some(to) if !self.responds(to).await => {
                 return Err(MembershipError::Conflict(format!(
-                    "manager {to} has not responded for {HEALTHY:?}, so it cannot become the leader now"
+                    "manager {to} is not responding, so it cannot become the leader now"
                 )));
             }
             Some(to) => to,
             None => self.furthest(&voters)?,
         };
         self.lead_by(target).await
+    }
+
+    /// Whether a follower responds. This waits for one round, because a new leader may not have heard from it yet.
+    async fn responds(&self, id: ManagerId) -> bool {
+        followers(&self.raft).get(&id).is_some_and(|f| f.healthy)
+            || self.quorum_works(&[id].into()).await.is_ok()
     }
 
     /// Who of these voters has most of this leader's log.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A manager that has acknowledged nothing to the leader for this long is not healthy.
-pub(super) const HEALTHY: Duration = Duration::from_secs(2);
+pub(crate) const HEALTHY: Duration = Duration::from_secs(2);
 
 /// How often the status is refreshed while the role does not change.
 const REFRESH: Duration = Duration::from_millis(500);

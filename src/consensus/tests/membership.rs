@@ -260,3 +260,24 @@ async fn a_manager_that_stopped_while_changing_its_address_returns_to_the_old_on
     eventually("the others have the old address", || is_at(3)).await;
     eventually("the change is complete", || !marker.exists()).await;
 }
+
+/// To a new leader, a follower that has not responded yet looks the same as one that is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_waits_for_a_silent_follower_before_it_refuses_to_hand_over() {
+    let net = Net::default();
+    let mut managers = three(&net).await;
+    let first = leader(&managers);
+    managers.rotate_left(first);
+    let silent = managers[2].consensus.id();
+    managers.pop().unwrap().stop(&net).await;
+    let (old, new) = (&managers[0].consensus, &managers[1].consensus);
+    old.transfer_leadership(Some(new.id())).await.unwrap();
+    let began = Instant::now();
+    let refused = new.transfer_leadership(Some(silent)).await;
+    let waited = began.elapsed();
+    assert!(
+        matches!(&refused, Err(MembershipError::Conflict(why)) if why.contains("is not responding")),
+        "{refused:?}"
+    );
+    assert!(waited >= crate::core::ROUND, "refused after {waited:?}");
+}

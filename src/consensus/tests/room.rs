@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    cluster::status::HEALTHY,
     command::Principal,
     peers::{Members, RequestError},
     replication::snapshot_lane,
@@ -71,6 +72,24 @@ async fn a_leader_without_room_hands_over_and_nobody_is_refused() {
     })
     .await;
     managers[old].put("k", "v").await.unwrap();
+}
+
+/// To a new leader, a follower that has not responded yet looks the same as one that is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_waits_for_a_silent_follower_before_it_refuses_writes() {
+    let net = Net::default();
+    let mut managers = three(&net).await;
+    let first = leader(&managers);
+    managers.rotate_left(first);
+    managers.pop().unwrap().stop(&net).await;
+    let (old, new) = (&managers[0], &managers[1]);
+    let began = Instant::now();
+    let successor = Some(new.consensus.id());
+    old.consensus.transfer_leadership(successor).await.unwrap();
+    leave(old, 30);
+    put_until(new, |written| matches!(written, Err(ProposeError::NoRoom(_)))).await;
+    let waited = began.elapsed();
+    assert!(waited >= HEALTHY, "refused after {waited:?}");
 }
 
 /// It refused everything, and led on, because nobody had ample room.

@@ -26,7 +26,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
-    cluster::{membership::quorum, status::followers},
+    cluster::{
+        membership::quorum,
+        status::{HEALTHY, followers},
+    },
     command::Proposal,
     core::{Core, Route},
     metrics::show_room,
@@ -180,7 +183,7 @@ enum Admission {
 }
 
 impl Admission {
-    /// By the voters' rooms. `alive` are those that the leader hears from, itself among them.
+    /// Decides from the voters' pressure. `alive` are the voters that are not known to be down, including the leader.
     fn of(
         me: ManagerId,
         voters: &BTreeSet<ManagerId>,
@@ -277,6 +280,8 @@ pub(crate) async fn run(core: Arc<Core>, dir: PathBuf, gauge: ResourceProbe) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shrunk: Option<Instant> = None;
+    // The latest term in which this manager was the leader, and when this loop first noticed.
+    let mut led: Option<(u64, Instant)> = None;
     loop {
         looks.tick().await;
         let state = core.shared.state().bytes();
@@ -317,7 +322,10 @@ pub(crate) async fn run(core: Arc<Core>, dir: PathBuf, gauge: ResourceProbe) {
             }
         }
         if matches!(core.route(), Route::Here) {
-            core.weigh_rooms(now);
+            let term = core.raft.metrics().borrow_watched().current_term;
+            led.take_if(|(known, _)| *known != term);
+            let (_, since) = led.get_or_insert_with(|| (term, Instant::now()));
+            core.weigh_rooms(now, since.elapsed());
         } else {
             core.rooms.admission.store(Arc::default());
             core.rooms.others().clear();
@@ -342,19 +350,20 @@ fn tell(before: &ResourcePressure, now: &ResourcePressure) {
 }
 
 impl Core {
-    /// Decides what this leader appends from now on.
-    fn weigh_rooms(&self, own: ResourcePressure) {
+    /// Decides what this leader appends from now on. It has been the leader for `tenure`.
+    fn weigh_rooms(&self, own: ResourcePressure, tenure: Duration) {
         let me = self.me.id;
         let voters: BTreeSet<_> = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics.membership_config.membership().voter_ids().collect()
         };
-        let followers = followers(&self.raft).into_iter();
-        let alive = followers
-            .filter(|(_, follower)| follower.healthy)
-            .map(|(id, _)| id);
-        let alive: BTreeSet<_> = alive.chain([me]).collect();
+        // Raft knows only of responses to this leader, so a new leader can't tell yet which voters are down.
+        let followers = followers(&self.raft);
+        let is_alive = |id: &ManagerId| {
+            *id == me || tenure < HEALTHY || followers.get(id).is_some_and(|follower| follower.healthy)
+        };
+        let alive = voters.iter().copied().filter(is_alive).collect();
         let mut rooms = self.rooms.others().clone();
         rooms.insert(me, own);
         let admission = Admission::of(me, &voters, &alive, &rooms);
