@@ -150,6 +150,7 @@ impl Core {
     /// A leader does not lead the change that ends its membership: raft has no place for a leader that is
     /// no member. Another one does, to which the caller turns next.
     async fn hand_over(&self, to: &BTreeSet<ManagerId>) -> Result<(), MembershipError> {
+        self.await_any_of(to).await;
         let target = self.furthest(to)?;
         let handed = self.lead_by(target).await;
         Err(MembershipError::NotTaken(match handed {
@@ -320,10 +321,12 @@ impl Core {
 
     async fn transfer(&self, to: Option<ManagerId>) -> Result<(), MembershipError> {
         let (voters, _) = self.members();
+        let candidates = voters.iter().copied().filter(|id| to.is_none_or(|to| to == *id));
+        self.await_any_of(&candidates.collect()).await;
         let target = match to {
             Some(to) if to == self.me.id => return Ok(()),
             Some(to) if !voters.contains(&to) => return Err(MembershipError::Unknown(to)),
-            Some(to) if !self.responds(to).await => {
+            Some(to) if !followers(&self.raft).get(&to).is_some_and(|f| f.healthy) => {
                 return Err(MembershipError::Conflict(format!(
                     "manager {to} is not responding, so it cannot become the leader now"
                 )));
@@ -334,10 +337,18 @@ impl Core {
         self.lead_by(target).await
     }
 
-    /// Whether a follower responds. This waits for one round, because a new leader may not have heard from it yet.
-    async fn responds(&self, id: ManagerId) -> bool {
-        followers(&self.raft).get(&id).is_some_and(|f| f.healthy)
-            || self.quorum_works(&[id].into()).await.is_ok()
+    /// Waits up to one round for a first response, because a new leader can't tell yet which of these managers are down.
+    async fn await_any_of(&self, candidates: &BTreeSet<ManagerId>) {
+        let (until, mut metrics) = (Instant::now() + ROUND, self.raft.metrics());
+        loop {
+            let followers = followers(&self.raft);
+            let others = candidates.iter().filter(|id| **id != self.me.id);
+            let mut others = others.map(|id| followers.get(id).filter(|f| f.heard.is_some()));
+            let is_settled = others.clone().flatten().any(|f| f.healthy) || others.all(|f| f.is_some());
+            if is_settled || !matches!(timeout_at(until, metrics.changed()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
     }
 
     /// Who of these voters has most of this leader's log.
