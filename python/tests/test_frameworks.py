@@ -181,7 +181,9 @@ class Frameworks(unittest.TestCase):
     def test_fastapi_in_a_src_layout(self) -> None:
         files = {"requirements.txt": "fastapi\nuvicorn", "src/shop/__init__.py": FASTAPI, "static/a.css": "red"}
         for site in self.deploy("shop", files):
-            self.assertIn("openapi", site.call(find(r"'([^']*openapi\.json)", site.call(f"{site.root}/docs"))))
+            # Releases of FastAPI differ in the quotes around this URL.
+            url = find(r"""url: ['"]([^'"]*openapi\.json)""", site.call(f"{site.root}/docs"))
+            self.assertIn("openapi", site.call(url))
             self.assertEqual(site.call(f"{site.root}/static/a.css"), "red")
 
     def test_streamlit(self) -> None:
