@@ -84,6 +84,17 @@ class Conversations(GatewayTest):
         until("both replicas have conversations", start_one)
         return [context for started in contexts.values() for context in started[:4]]
 
+    def await_replicas(self, count, manager):
+        def reached():
+            return {self.call("/chat/", manager=manager).headers["Quorate-Target"] for _ in range(16)} - {None}
+
+        until(f"manager {manager} reaches {count} replicas", lambda: len(reached()) == count)
+
+    def scale(self, replicas):
+        self.cluster.cli("agent", "scale", "chat", str(replicas))
+        for manager in MANAGERS:
+            self.await_replicas(replicas, manager)
+
     def assert_turn(self, turn, method, text, contexts, manager):
         for context in contexts:
             self.assertIn(
@@ -101,11 +112,23 @@ class Conversations(GatewayTest):
     def test_a_conversation_outlives_the_manager_that_began_it(self):
         contexts = self.start("SendMessage", "hello")
         self.configure(1)
-        until(
-            "it reaches both replicas",
-            lambda: len({self.call("/chat/").headers["Quorate-Target"] for _ in range(8)} - {None}) == 2,
-        )
+        self.await_replicas(2, manager=1)
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=1)
+
+    def test_a_conversation_outlives_a_restart_of_every_manager(self):
+        started = {method: self.start(method, "hello") for method in ("SendMessage", "message/send")}
+        for manager in MANAGERS:
+            self.configure(manager)
+        for manager in MANAGERS:
+            self.await_replicas(2, manager)
+        for method, contexts in started.items():
+            self.assert_turn(2, method, "hello", contexts, manager=1)
+
+    def test_a_conversation_stays_with_its_replica_when_the_agent_is_scaled(self):
+        contexts = [context for _ in range(3) for context in self.start("SendMessage", "hello")]
+        self.addCleanup(self.scale, 2)
+        self.scale(3)
+        self.assert_turn(2, "SendMessage", "hello", contexts, manager=2)
 
     def test_a_task_and_its_context_belong_to_their_caller(self):
         task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]

@@ -5,9 +5,14 @@
 //! needs no key: anyone may compute an id of another caller, but the gateway passes it on only for that caller.
 //!
 //! It has the form of a UUID because the task stores of some SDKs accept nothing longer, or nothing else.
+//!
+//! A generated id also hashes to the replica that was chosen for its first message, so a manager that has never seen the id still
+//! finds that replica.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
+
+use crate::gateway::balancer::Pin;
 
 /// The bytes of an id that tell one caller's contexts apart.
 const UNIQUE_BYTES: usize = 9;
@@ -17,13 +22,31 @@ const UNIQUE_BYTES: usize = 9;
 pub(super) struct Contexts {
     /// The caller's label, which is empty for all anonymous callers.
     caller: String,
+    /// The replica that a generated id must hash to, and the agent's number of replicas.
+    home: Option<(u32, u32)>,
 }
 
 impl Contexts {
     pub fn of(caller: Option<String>) -> Self {
         Self {
             caller: caller.unwrap_or_default(),
+            home: None,
         }
+    }
+
+    /// Makes the generated ids hash to the replica `ordinal`, if that is one of the agent's `replicas`.
+    pub fn starting_at(self, ordinal: Option<u32>, replicas: u32) -> Self {
+        // While an agent is scaled down, a replica may be outside the range. No id hashes to it.
+        let ordinal = ordinal.filter(|ordinal| (1..=replicas).contains(ordinal));
+        Self {
+            home: ordinal.map(|ordinal| (ordinal, replicas)),
+            ..self
+        }
+    }
+
+    /// Where the first message of a generated context goes.
+    pub fn start(&self) -> Pin {
+        self.home.map_or(Pin::Any, |(ordinal, _)| Pin::Prefer(ordinal))
     }
 
     pub fn is_anonymous(&self) -> bool {
@@ -31,7 +54,14 @@ impl Contexts {
     }
 
     pub fn generate(&self) -> String {
-        self.id(rand::random())
+        // On average, this takes as many attempts as there are replicas.
+        loop {
+            let id = self.id(rand::random());
+            let is_at = |(ordinal, replicas)| Pin::of_key(id.as_bytes(), replicas) == Pin::Replica(ordinal);
+            if self.home.is_none_or(is_at) {
+                return id;
+            }
+        }
     }
 
     pub fn contains(&self, id: &str) -> bool {
@@ -87,6 +117,19 @@ mod tests {
                 assert!(other.contains(&resolved) && !ada.contains(&resolved), "{given}");
             }
         }
+    }
+
+    #[test]
+    fn a_generated_id_hashes_to_the_replica_of_its_first_message() {
+        for ordinal in 1..=20 {
+            let contexts = Contexts::of(None).starting_at(Some(ordinal), 20);
+            let id = contexts.generate();
+            assert_eq!(Pin::of_key(id.as_bytes(), 20), Pin::Replica(ordinal));
+            assert_eq!(contexts.start(), Pin::Prefer(ordinal));
+        }
+        let surplus = Contexts::of(None).starting_at(Some(3), 2);
+        assert_eq!(surplus.start(), Pin::Any);
+        assert!(surplus.contains(&surplus.generate()));
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
 //! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer. It also
-//! learns the owner of a context from the responses to messages. MCP uses the same search for its tasks.
+//! learns the owner of a context from the responses to messages. If nobody knows a context, the hash of its id selects the replica.
+//! MCP uses the same search for its tasks.
 //!
 //! Before that, a request is confined to the [`contexts`] and [`tasks`] of its caller.
 
@@ -59,7 +60,8 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         // The agent must read the same bytes as the gateway.
         request.headers.remove(header::CONTENT_ENCODING);
     }
-    let contexts = Contexts::of(call.caller.label());
+    let next = next_replica(call, &request);
+    let contexts = Contexts::of(call.caller.label()).starting_at(next, call.agent.spec.replicas);
     let confined = references::confine(&contexts, &request.uri, &body)?;
     let given = str::from_utf8(&body).unwrap_or_default();
     for task in &confined.tasks {
@@ -80,7 +82,12 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     if confined.lists_tasks || confined.context.is_some() {
         rewrite::prepare(&mut request.headers);
     }
-    let mut response = route(call, request, &body, &operation).await?;
+    let default = if confined.starts_context {
+        contexts.start()
+    } else {
+        Pin::Any
+    };
+    let mut response = route(call, request, &body, &operation, default).await?;
     if confined.lists_tasks {
         let named = confined.context.as_ref().map(|(_, own)| own.as_str());
         response = tasks::filter_list(call, &contexts, response, named).await?;
@@ -89,6 +96,20 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         Some((given, own)) if given != own => restore_context(call, response, &own, &given),
         _ => response,
     })
+}
+
+/// The replica that would get this request if it started a conversation.
+fn next_replica(call: &Call, request: &PublicRequest) -> Option<u32> {
+    if let Some(pin) = call.keyed_replica(request) {
+        return pin.ordinal();
+    }
+    let (gateway, state) = (&call.gateway, call.gateway.deps.consensus.objects());
+    let (agent, failures) = (state.agent(call.agent.id)?, gateway.deps.streams.failures());
+    let best = gateway
+        .balancer
+        .choose(&state, agent, Pin::Any, failures, |_| true);
+    let replica = best.map(|one| one.replica);
+    Some(replica.or_else(|| state.replica_to_wake(agent.id, None))?.ordinal)
 }
 
 /// Shows the caller the context id that it chose, in place of the one that the agent got.
@@ -113,12 +134,13 @@ async fn replica_of(
     }
 }
 
-/// Sends a request to the replica that has its task or context.
+/// Sends a request to the replica that has its task or context. Without either, and without a key, it goes to `default`.
 async fn route(
     call: &Call,
     mut request: PublicRequest,
     body: &Bytes,
     operation: &Operation,
+    default: Pin,
 ) -> Result<Response, Problem> {
     let text = str::from_utf8(body).unwrap_or_default();
     if let Operation::About(Subject::Task(_), probe) = operation
@@ -132,7 +154,7 @@ async fn route(
     }
     let pin = match operation {
         Operation::About(subject, probe) => replica_of(call, &mut request, subject, probe).await?,
-        _ => call.keyed_replica(&request).unwrap_or(Pin::Any),
+        _ => call.keyed_replica(&request).unwrap_or(default),
     };
     if subject::is_message(&request.uri, text) {
         rewrite::prepare(&mut request.headers);

@@ -47,6 +47,7 @@ pub(super) fn confine(contexts: &Contexts, uri: &Uri, body: &[u8]) -> Result<Con
         edits: Vec::new(),
         ids: Vec::new(),
         count: 0,
+        new_context: None,
         found: Confined {
             uri: uri.clone(),
             ..Confined::default()
@@ -125,6 +126,8 @@ struct Reader<'a> {
     /// The tasks that have no probe yet.
     ids: Vec<String>,
     count: usize,
+    /// The generated context id. All messages of a request share it, because generating one is costly with many replicas.
+    new_context: Option<String>,
     found: Confined,
 }
 
@@ -274,7 +277,7 @@ impl<'a> Reader<'a> {
     /// Gives a message a new context. The agent would otherwise generate an id that belongs to no caller.
     fn start_context(&mut self, message: &str, empty_context: Option<&str>) -> Result<(), Problem> {
         self.count_id("")?;
-        let id = json!(self.contexts.generate());
+        let id = json!(self.new_context.get_or_insert_with(|| self.contexts.generate()));
         let edit = if let Some(value) = empty_context {
             (self.range_of(value), id.to_string())
         } else {
