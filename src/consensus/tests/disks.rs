@@ -35,12 +35,13 @@ async fn a_leader_whose_disk_falls_behind_holds_no_more_than_it_may_and_hands_ov
     let net = Net::default();
     let (managers, disks) = three_in_memory(&net).await;
     let slow = leader(&managers);
-    let leads = |at: usize| managers[at].consensus.watch_leadership().borrow().is_some();
     disks[slow].hang();
     let (value, deadline) = ("x".repeat(100_000), Instant::now() + Duration::from_secs(20));
     let through = &managers[(slow + 1) % 3];
     let mut written = 0;
-    while !(0..3).any(|at| at != slow && leads(at)) {
+    // A successor accepts writes before it announces its leadership, and those must not be counted. So this asks Raft.
+    let is_successor = |id| id != managers[slow].consensus.id();
+    while !through.running.core.leader().is_some_and(is_successor) {
         assert!(Instant::now() < deadline, "it leads on after {written} writes");
         // One that comes between two leaders may fail.
         written += usize::from(through.put("k", &value).await.is_ok());
