@@ -3,7 +3,7 @@
 //! A replica can always be asked for a task, but not for a context: version 0.3 has no such request, and an agent that answers with
 //! messages has no task to list. So the manager that sees a context in a response tells the others, and one that has missed that
 //! asks them. This knowledge is in memory only. A context needs it only if its id does not hash to its replica: after the agent was
-//! scaled, or if the replica that was chosen for the first message, if any, could not take it.
+//! scaled, or if its first message went to another replica because of a failure or a referenced task.
 
 use std::{sync::Arc, time::Duration};
 
