@@ -97,6 +97,11 @@ struct Lease {
     in_flight: Option<Counted<PlacementId>>,
 }
 
+/// Changes a request once the ordinal of its replica is known. It is called for each attempt.
+pub(super) type BeforeSend<'a> = &'a (dyn Fn(&mut PublicRequest, u32) + Sync);
+
+pub(super) const UNCHANGED: BeforeSend<'static> = &|_, _| {};
+
 impl Call {
     /// Validates a request, and adds the headers of a reverse proxy.
     pub(super) fn validate(&self, request: Request) -> Result<PublicRequest, Problem> {
@@ -122,7 +127,7 @@ impl Call {
     }
 
     pub(super) async fn forward(&self, request: PublicRequest, pin: Pin) -> Result<Response, ForwardError> {
-        self.forward_with(request, pin, OnStop::Finish).await
+        self.forward_with(request, pin, OnStop::Finish, UNCHANGED).await
     }
 
     pub(super) async fn forward_with(
@@ -130,8 +135,9 @@ impl Call {
         request: PublicRequest,
         pin: Pin,
         on_stop: OnStop,
+        before_send: BeforeSend<'_>,
     ) -> Result<Response, ForwardError> {
-        let mut response = Box::pin(self.exchange(request, pin, on_stop)).await?;
+        let mut response = Box::pin(self.exchange(request, pin, on_stop, before_send)).await?;
         let noted = response.extensions_mut();
         if let (Some(redirect), Some(by)) = (noted.remove(), noted.get().copied()) {
             Box::pin(self.settle_redirect(&mut response, redirect, by)).await;
@@ -145,6 +151,7 @@ impl Call {
         mut request: PublicRequest,
         pin: Pin,
         on_stop: OnStop,
+        before_send: BeforeSend<'_>,
     ) -> Result<Response, ForwardError> {
         let (mut may_reuse, mut may_retry) = (on_stop == OnStop::Finish, true);
         loop {
@@ -158,11 +165,12 @@ impl Call {
                 }
                 drop(held);
             });
+            let (ordinal, epoch) = peer.replica.unwrap_or_default();
+            before_send(&mut request, ordinal);
             let streams = &self.gateway.deps.streams;
             match request.send(upstream, peer, self.expose.timeout(), release).await {
                 Ok(mut response) => {
                     streams.record_response(&lease.destination, Ok(&response));
-                    let (ordinal, epoch) = peer.replica.unwrap_or_default();
                     response.extensions_mut().insert(AnsweredBy(ordinal, epoch));
                     return Ok(response);
                 }

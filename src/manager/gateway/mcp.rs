@@ -22,7 +22,7 @@ use super::{
     Call,
     a2a::{MAX_ID_BYTES, Probe, Subject, finishing_owner, locate},
     balancer::{Pin, finishing},
-    forward::{AnsweredBy, ForwardError, OnStop},
+    forward::{AnsweredBy, ForwardError, OnStop, UNCHANGED},
     rewrite,
 };
 use crate::{
@@ -143,7 +143,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         request.set_body(body);
         _buffered = Some(permit);
     }
-    match call.forward_with(request, pin, on_stop).await {
+    match call.forward_with(request, pin, on_stop, UNCHANGED).await {
         Ok(response) => Ok(tag_response(call, tags, response, is_resumable)),
         Err(ForwardError::Gone) => Ok(session_gone()),
         Err(ForwardError::Failed(problem)) => Err(problem),

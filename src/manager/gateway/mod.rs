@@ -309,7 +309,7 @@ impl Call {
             OnStop::Finish
         };
         let mut response = self
-            .forward_with(request, pin.unwrap_or_default(), on_stop)
+            .forward_with(request, pin.unwrap_or_default(), on_stop, forward::UNCHANGED)
             .await?;
         let by = response.extensions().get::<AnsweredBy>().copied();
         let missed = link

@@ -16,7 +16,7 @@ use super::{
     Call, Settings,
     access::{Caller, is_navigation},
     balancer::Pin,
-    forward::{AnsweredBy, OnStop},
+    forward::{AnsweredBy, OnStop, UNCHANGED},
     recent::fingerprint,
     site::Site,
 };
@@ -228,7 +228,7 @@ impl Call {
         ) {
             request.make_local();
         }
-        let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish);
+        let asked = self.exchange(request, Pin::Finishing(ordinal, epoch), OnStop::Finish, UNCHANGED);
         Some(timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?.status())
     }
 }

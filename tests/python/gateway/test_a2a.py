@@ -115,20 +115,46 @@ class Conversations(GatewayTest):
         self.await_replicas(2, manager=1)
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=1)
 
-    def test_a_conversation_outlives_a_restart_of_every_manager(self):
+    def test_a_conversation_outlives_scaling_and_a_restart_of_every_manager(self):
         started = {method: self.start(method, "hello") for method in ("SendMessage", "message/send")}
+        task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]["id"]
+        replies = [self.call(*self.request("SendMessage", "hello", referenceTaskIds=[task])) for _ in range(8)]
+        referring = [reply.json["result"]["message"]["contextId"] for reply in replies]
+        self.addCleanup(self.scale, 2)
+        self.scale(3)
         for manager in MANAGERS:
             self.configure(manager)
         for manager in MANAGERS:
-            self.await_replicas(2, manager)
+            self.await_replicas(3, manager)
         for method, contexts in started.items():
-            self.assert_turn(2, method, "hello", contexts, manager=1)
+            with self.subTest(method):
+                self.assert_turn(2, method, "hello", contexts, manager=1)
+        with self.subTest("referenceTaskIds"):
+            self.assert_turn(2, "SendMessage", "hello", referring, manager=1)
 
-    def test_a_conversation_stays_with_its_replica_when_the_agent_is_scaled(self):
-        contexts = [context for _ in range(3) for context in self.start("SendMessage", "hello")]
+    def test_a_context_that_the_client_chose_stays_with_its_replica_when_the_agent_is_scaled(self):
+        contexts = [f"trip-{number}" for number in range(24)]
+        self.assert_turn(1, "SendMessage", "hello", contexts, manager=1)
         self.addCleanup(self.scale, 2)
         self.scale(3)
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=2)
+
+    def test_a_conversation_in_a_replicas_files_waits_for_that_replica(self):
+        env = {"VERSION": "1", "ON_DISK": "1"}
+        program = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "env": env}
+        spec = {"replicas": 2, "on_disconnect": "exclusive", "sleep_after_seconds": 3}
+        self.cluster.deploy("diary", expose={"protocol": "a2a"}, wait=False, **program, **spec)
+
+        def send(headers, **ids):
+            _, method, body, version = self.request("SendMessage", "hello", **ids)
+            return self.call("/diary/rpc", method, body, version | headers)
+
+        # A call that may go to any replica wakes the first one.
+        replies = (send({"Quorate-Key": str(key)}) for key in range(64))
+        context = next(reply for reply in replies if reply.replica == "diary/2").json["result"]["message"]["contextId"]
+        until("both replicas sleep", lambda: self.cluster.client.agent("diary").get("sleeping"))
+        reply = send({}, contextId=context)
+        self.assertEqual((reply.replica, reply.json["result"]["message"]["parts"][0]["text"]), ("diary/2", "turn 2, version 1"))
 
     def test_a_task_and_its_context_belong_to_their_caller(self):
         task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]

@@ -6,13 +6,12 @@
 //!
 //! It has the form of a UUID because the task stores of some SDKs accept nothing longer, or nothing else.
 //!
-//! A generated id also hashes to the replica that was chosen for its first message, so a manager that has never seen the id still
-//! finds that replica.
+//! The first bits of a generated id name the replica that got its first message, so a manager that has never seen the id still finds
+//! that replica. They are the ordinal plus one, in [Elias gamma code](https://en.wikipedia.org/wiki/Elias_gamma_coding). That leaves
+//! as many bits as possible random, which matters because only its id protects the context of an anonymous caller.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
-
-use crate::gateway::balancer::Pin;
 
 /// The bytes of an id that tell one caller's contexts apart.
 const UNIQUE_BYTES: usize = 9;
@@ -22,46 +21,22 @@ const UNIQUE_BYTES: usize = 9;
 pub(super) struct Contexts {
     /// The caller's label, which is empty for all anonymous callers.
     caller: String,
-    /// The replica that a generated id must hash to, and the agent's number of replicas.
-    home: Option<(u32, u32)>,
 }
 
 impl Contexts {
     pub fn of(caller: Option<String>) -> Self {
         Self {
             caller: caller.unwrap_or_default(),
-            home: None,
         }
-    }
-
-    /// Makes the generated ids hash to the replica `ordinal`, if that is one of the agent's `replicas`.
-    pub fn starting_at(self, ordinal: Option<u32>, replicas: u32) -> Self {
-        // While an agent is scaled down, a replica may be outside the range. No id hashes to it.
-        let ordinal = ordinal.filter(|ordinal| (1..=replicas).contains(ordinal));
-        Self {
-            home: ordinal.map(|ordinal| (ordinal, replicas)),
-            ..self
-        }
-    }
-
-    /// Where the first message of a generated context goes.
-    pub fn start(&self) -> Pin {
-        self.home.map_or(Pin::Any, |(ordinal, _)| Pin::Prefer(ordinal))
     }
 
     pub fn is_anonymous(&self) -> bool {
         self.caller.is_empty()
     }
 
-    pub fn generate(&self) -> String {
-        // On average, this takes as many attempts as there are replicas.
-        loop {
-            let id = self.id(rand::random());
-            let is_at = |(ordinal, replicas)| Pin::of_key(id.as_bytes(), replicas) == Pin::Replica(ordinal);
-            if self.home.is_none_or(is_at) {
-                return id;
-            }
-        }
+    /// A new id that names the replica `ordinal`, or none if that is zero.
+    pub fn generate(&self, ordinal: u32) -> String {
+        self.id(with_ordinal(rand::random(), ordinal))
     }
 
     pub fn contains(&self, id: &str) -> bool {
@@ -78,7 +53,7 @@ impl Contexts {
         }
         let mut unique = [0; UNIQUE_BYTES];
         unique.copy_from_slice(&self.hash(given.as_bytes())[..UNIQUE_BYTES]);
-        self.id(unique)
+        self.id(with_ordinal(unique, 0))
     }
 
     fn id(&self, mut unique: [u8; UNIQUE_BYTES]) -> String {
@@ -100,16 +75,48 @@ impl Contexts {
     }
 }
 
+fn with_ordinal(mut unique: [u8; UNIQUE_BYTES], ordinal: u32) -> [u8; UNIQUE_BYTES] {
+    let code = ordinal + 1;
+    let width = 2 * code.ilog2() + 1;
+    let [a, b, c, d, ..] = unique;
+    let rest = u32::from_be_bytes([a, b, c, d]) & (u32::MAX >> width);
+    unique[..4].copy_from_slice(&((code << (u32::BITS - width)) | rest).to_be_bytes());
+    unique
+}
+
+/// The ordinal of the replica that an id names. An id that stands for a client's own names none.
+pub(super) fn replica_named_by(id: &str) -> Option<u32> {
+    let first = u32::from_str_radix(id.get(..8)?, 16).ok()?;
+    let width = 2 * first.leading_zeros() + 1;
+    let code = first >> u32::BITS.checked_sub(width)?;
+    (code > 1).then(|| code - 1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::MAX_REPLICAS;
+
+    #[test]
+    fn only_a_generated_id_names_a_replica() {
+        let ada = Contexts::of(Some("ada".into()));
+        for ordinal in 1..=MAX_REPLICAS {
+            let id = ada.generate(ordinal);
+            assert!(ada.contains(&id), "{id}");
+            assert_eq!(replica_named_by(&id), Some(ordinal), "{id}");
+            assert_eq!(replica_named_by(&ada.resolve(&format!("trip-{ordinal}"))), None);
+        }
+        for other in ["", "trip", "00000000", "0000ffff"] {
+            assert_eq!(replica_named_by(other), None, "{other}");
+        }
+    }
 
     #[test]
     fn no_id_names_the_same_context_for_two_callers() {
         let ada = Contexts::of(Some("ada".into()));
-        let own = ada.generate();
+        let own = ada.generate(1);
         assert_eq!(ada.resolve(&own), own);
-        assert_ne!(ada.generate(), own);
+        assert_ne!(ada.generate(1), own);
         assert!(!ada.contains(&own.replace('-', "")));
         for other in [Contexts::of(Some("bob".into())), Contexts::of(None)] {
             for given in [own.as_str(), "trip"] {
@@ -117,19 +124,6 @@ mod tests {
                 assert!(other.contains(&resolved) && !ada.contains(&resolved), "{given}");
             }
         }
-    }
-
-    #[test]
-    fn a_generated_id_hashes_to_the_replica_of_its_first_message() {
-        for ordinal in 1..=20 {
-            let contexts = Contexts::of(None).starting_at(Some(ordinal), 20);
-            let id = contexts.generate();
-            assert_eq!(Pin::of_key(id.as_bytes(), 20), Pin::Replica(ordinal));
-            assert_eq!(contexts.start(), Pin::Prefer(ordinal));
-        }
-        let surplus = Contexts::of(None).starting_at(Some(3), 2);
-        assert_eq!(surplus.start(), Pin::Any);
-        assert!(surplus.contains(&surplus.generate()));
     }
 
     #[test]

@@ -2,8 +2,7 @@
 //!
 //! A task's id is not changed, because it also appears in push notifications, which do not pass through the gateway. To find the
 //! replica that has a task or a context, the gateway asks each one with the caller's own headers, and remembers the answer. It also
-//! learns the owner of a context from the responses to messages. If nobody knows a context, the hash of its id selects the replica.
-//! MCP uses the same search for its tasks.
+//! learns the owner of a context from the responses to messages. MCP uses the same search for its tasks.
 //!
 //! Before that, a request is confined to the [`contexts`] and [`tasks`] of its caller.
 
@@ -36,10 +35,13 @@ pub(super) use self::{
 use super::{
     Call,
     balancer::{Pin, finishing, serving},
-    forward::{AnsweredBy, ForwardError},
+    forward::{AnsweredBy, BeforeSend, ForwardError, OnStop},
     rewrite,
 };
-use crate::http::{Code, Problem, json_text, proxy::PublicRequest};
+use crate::{
+    http::{Code, Problem, json_text, proxy::PublicRequest},
+    model::ReplicaId,
+};
 
 /// The most replicas that are asked for a task, and how many of them at a time.
 const ASKED: usize = 64;
@@ -60,8 +62,7 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         // The agent must read the same bytes as the gateway.
         request.headers.remove(header::CONTENT_ENCODING);
     }
-    let next = next_replica(call, &request);
-    let contexts = Contexts::of(call.caller.label()).starting_at(next, call.agent.spec.replicas);
+    let contexts = Contexts::of(call.caller.label());
     let confined = references::confine(&contexts, &request.uri, &body)?;
     let given = str::from_utf8(&body).unwrap_or_default();
     for task in &confined.tasks {
@@ -72,7 +73,8 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         }
     }
     // No replica has a new context yet, so there is nothing to search for.
-    let routed = confined.body.as_deref().filter(|_| !confined.starts_context);
+    let new_context = confined.new_context.as_deref();
+    let routed = confined.body.as_deref().filter(|_| new_context.is_none());
     let operation = Operation::of(&confined.uri, routed.unwrap_or(given));
     request.uri = confined.uri;
     if let Some(changed) = confined.body {
@@ -82,12 +84,13 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
     if confined.lists_tasks || confined.context.is_some() {
         rewrite::prepare(&mut request.headers);
     }
-    let default = if confined.starts_context {
-        contexts.start()
-    } else {
-        Pin::Any
+    let name_replica = |request: &mut PublicRequest, ordinal| {
+        if let Some(id) = new_context {
+            let text = str::from_utf8(&body).unwrap_or_default();
+            request.set_body(text.replace(id, &contexts.generate(ordinal)).into());
+        }
     };
-    let mut response = route(call, request, &body, &operation, default).await?;
+    let mut response = route(call, request, &body, &operation, &name_replica).await?;
     if confined.lists_tasks {
         let named = confined.context.as_ref().map(|(_, own)| own.as_str());
         response = tasks::filter_list(call, &contexts, response, named).await?;
@@ -96,20 +99,6 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
         Some((given, own)) if given != own => restore_context(call, response, &own, &given),
         _ => response,
     })
-}
-
-/// The replica that would get this request if it started a conversation.
-fn next_replica(call: &Call, request: &PublicRequest) -> Option<u32> {
-    if let Some(pin) = call.keyed_replica(request) {
-        return pin.ordinal();
-    }
-    let (gateway, state) = (&call.gateway, call.gateway.deps.consensus.objects());
-    let (agent, failures) = (state.agent(call.agent.id)?, gateway.deps.streams.failures());
-    let best = gateway
-        .balancer
-        .choose(&state, agent, Pin::Any, failures, |_| true);
-    let replica = best.map(|one| one.replica);
-    Some(replica.or_else(|| state.replica_to_wake(agent.id, None))?.ordinal)
 }
 
 /// Shows the caller the context id that it chose, in place of the one that the agent got.
@@ -134,41 +123,42 @@ async fn replica_of(
     }
 }
 
-/// Sends a request to the replica that has its task or context. Without either, and without a key, it goes to `default`.
+/// Sends a request to the replica that has its task or context.
 async fn route(
     call: &Call,
     mut request: PublicRequest,
     body: &Bytes,
     operation: &Operation,
-    default: Pin,
+    before_send: BeforeSend<'_>,
 ) -> Result<Response, Problem> {
     let text = str::from_utf8(body).unwrap_or_default();
+    let forward = |request, pin| call.forward_with(request, pin, OnStop::Finish, before_send);
     if let Operation::About(Subject::Task(_), probe) = operation
         && let Some(process) = finishing_owner(call, &mut request, probe).await
     {
         let copy = request.sibling(request.method.clone(), request.uri.clone(), body.clone());
-        match call.forward(copy, process).await {
+        match forward(copy, process).await {
             Err(ForwardError::Gone) => {}
             answered => return Ok(answered?),
         }
     }
     let pin = match operation {
         Operation::About(subject, probe) => replica_of(call, &mut request, subject, probe).await?,
-        _ => call.keyed_replica(&request).unwrap_or(default),
+        _ => call.keyed_replica(&request).unwrap_or(Pin::Any),
     };
     if subject::is_message(&request.uri, text) {
         rewrite::prepare(&mut request.headers);
-        return Ok(learn_context(call, call.forward(request, pin).await?));
+        return Ok(learn_context(call, forward(request, pin).await?));
     }
     let &Operation::Card { is_rpc } = operation else {
-        return Ok(call.forward(request, pin).await?);
+        return Ok(forward(request, pin).await?);
     };
     rewrite::prepare(&mut request.headers);
     let is_public = call.gateway.deps.consensus.objects().is_public(&call.agent.spec);
     let (base, name) = (call.site.base_url(), call.agent.spec.name.clone());
     let adds_prefix = call.expose.adds_prefix;
     let edit = move |message: &str| card::publish(message, is_rpc, (&base, &name, adds_prefix), is_public);
-    let response = call.forward(request, pin).await?;
+    let response = forward(request, pin).await?;
     Ok(rewrite::messages(response, call.buffer_share(), Box::new(edit)))
 }
 
@@ -208,11 +198,8 @@ pub(super) async fn locate(
     let (owners, replicas) = (&call.gateway.owners, call.agent.spec.replicas);
     let (key, candidates) = (subject.fingerprint(call.agent.id), candidates(call));
     let is_context = matches!(subject, Subject::Context(_));
-    // With a checkpoint, a conversation outlives its process.
-    let is_saved = is_context && call.agent.spec.checkpoint.is_some();
     let is_current = |&(ordinal, epoch): &Owner| {
-        let mut pins = candidates.iter();
-        pins.any(|pin| *pin == Pin::Process(ordinal, epoch) || is_saved && pin.ordinal() == Some(ordinal))
+        candidates.contains(&Pin::Process(ordinal, epoch)) || is_context && has_saved(call, ordinal)
     };
     if let Some((ordinal, _)) = owners.get(key).filter(is_current) {
         return Ok(Pin::Replica(ordinal));
@@ -246,8 +233,9 @@ pub(super) async fn locate(
     }
     Ok(match subject {
         Subject::Task(_) => Pin::Any,
-        Subject::Context(id) => Pin::of_key(id.as_bytes(), replicas)
-            .ordinal()
+        Subject::Context(id) => contexts::replica_named_by(id)
+            .filter(|ordinal| *ordinal <= replicas)
+            .or_else(|| Pin::of_key(id.as_bytes(), replicas).ordinal())
             .map_or(Pin::Any, Pin::Prefer),
     })
 }
@@ -277,7 +265,18 @@ fn finishing_processes(call: &Call) -> Vec<Pin> {
         .collect()
 }
 
-/// The replicas that may have a task: the running ones and then, if tasks can outlive a process, the others.
+/// Whether a replica's tasks and conversations may outlive its process, in a checkpoint or in its saved files.
+fn has_saved(call: &Call, ordinal: u32) -> bool {
+    let state = call.gateway.deps.consensus.objects();
+    let agent = state.agent(call.agent.id).unwrap_or(&call.agent);
+    let replica = ReplicaId {
+        agent: agent.id,
+        ordinal,
+    };
+    agent.is_available(ordinal) && (agent.spec.checkpoint.is_some() || state.checkpoint(replica).is_some())
+}
+
+/// The replicas that may have a task: the running ones, and then the others that have saved something.
 fn candidates(call: &Call) -> Vec<Pin> {
     let (state, spec) = (call.gateway.deps.consensus.objects(), &call.agent.spec);
     let agent = state.agent(call.agent.id).unwrap_or(&call.agent);
@@ -286,9 +285,8 @@ fn candidates(call: &Call) -> Vec<Pin> {
         .map(|(ordinal, epoch)| Pin::Process(ordinal, epoch))
         .collect();
     let is_running = |ordinal: &u32| pins.iter().any(|pin| pin.ordinal() == Some(*ordinal));
-    let has_saved = |ordinal: &u32| spec.checkpoint.is_some() && agent.is_available(*ordinal);
     let others: Vec<_> = (1..=spec.replicas)
-        .filter(|one| has_saved(one) && !is_running(one))
+        .filter(|one| !is_running(one) && has_saved(call, *one))
         .collect();
     pins.extend(others.into_iter().map(Pin::Replica));
     pins.truncate(ASKED);

@@ -2,8 +2,7 @@
 //!
 //! A replica can always be asked for a task, but not for a context: version 0.3 has no such request, and an agent that answers with
 //! messages has no task to list. So the manager that sees a context in a response tells the others, and one that has missed that
-//! asks them. This knowledge is in memory only. A context needs it only if its id does not hash to its replica: after the agent was
-//! scaled, or if its first message went to another replica because of a failure or a referenced task.
+//! asks them. This knowledge is in memory only. Without it, the id of a context selects the replica.
 
 use std::{sync::Arc, time::Duration};
 

@@ -34,8 +34,8 @@ pub(super) struct Confined {
     pub tasks: Vec<(String, Probe)>,
     /// The context that it names: the id that the caller gave, and the one that the agent gets.
     pub context: Option<(String, String)>,
-    /// Whether it is a message that got a new context.
-    pub starts_context: bool,
+    /// The id in the body, if it is a message that got a new context. It names no replica yet.
+    pub new_context: Option<String>,
     pub lists_tasks: bool,
 }
 
@@ -47,7 +47,6 @@ pub(super) fn confine(contexts: &Contexts, uri: &Uri, body: &[u8]) -> Result<Con
         edits: Vec::new(),
         ids: Vec::new(),
         count: 0,
-        new_context: None,
         found: Confined {
             uri: uri.clone(),
             ..Confined::default()
@@ -126,8 +125,6 @@ struct Reader<'a> {
     /// The tasks that have no probe yet.
     ids: Vec<String>,
     count: usize,
-    /// The generated context id. All messages of a request share it, because generating one is costly with many replicas.
-    new_context: Option<String>,
     found: Confined,
 }
 
@@ -277,7 +274,8 @@ impl<'a> Reader<'a> {
     /// Gives a message a new context. The agent would otherwise generate an id that belongs to no caller.
     fn start_context(&mut self, message: &str, empty_context: Option<&str>) -> Result<(), Problem> {
         self.count_id("")?;
-        let id = json!(self.new_context.get_or_insert_with(|| self.contexts.generate()));
+        let new_context = &mut self.found.new_context;
+        let id = json!(new_context.get_or_insert_with(|| self.contexts.generate(0)));
         let edit = if let Some(value) = empty_context {
             (self.range_of(value), id.to_string())
         } else {
@@ -287,7 +285,6 @@ impl<'a> Reader<'a> {
             (at..at, format!(r#""contextId":{id}{comma}"#))
         };
         self.edits.push(edit);
-        self.found.starts_context = true;
         Ok(())
     }
 

@@ -101,7 +101,7 @@ fn every_message_reaches_the_agent_in_a_context_of_its_caller() {
             ada().contains(sent["message"]["contextId"].as_str().unwrap()),
             "{sent}"
         );
-        assert_eq!(request.starts_context, !message.contains("trip"));
+        assert_eq!(request.new_context.is_some(), !message.contains("trip"));
     }
     let continued = confined("/message:send", r#"{"message": {"taskId": "a"}}"#).unwrap();
     assert_eq!(continued.body, None);

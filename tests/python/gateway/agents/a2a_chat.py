@@ -1,12 +1,13 @@
 """An A2A agent for versions 1.0 and 0.3, which counts the messages of each conversation in memory.
 
 It answers `task` with a task, and other texts with a message. For a path, it works on a task until that file exists.
-With `PER_CALLER`, each caller has tasks of its own.
+With `PER_CALLER`, each caller has tasks of its own. With `ON_DISK`, the counts are files in its home.
 """
 
 import asyncio
 import os
 from collections import Counter
+from pathlib import Path
 
 import uvicorn
 from a2a.helpers import new_task_from_user_message, new_text_message, new_text_part
@@ -28,10 +29,18 @@ CARD = AgentCard(
 TURNS = Counter()
 
 
+def next_turn(context_id):
+    if "ON_DISK" in os.environ:
+        with (Path.home() / context_id).open("a") as turns:
+            turns.write(".")
+            return turns.tell()
+    TURNS[context_id] += 1
+    return TURNS[context_id]
+
+
 class Chat(AgentExecutor):
     async def execute(self, context, event_queue):
-        TURNS[context.context_id] += 1
-        text, answer = context.get_user_input(), f"turn {TURNS[context.context_id]}, version {os.environ['VERSION']}"
+        text, answer = context.get_user_input(), f"turn {next_turn(context.context_id)}, version {os.environ['VERSION']}"
         if text != "task" and not text.startswith("/"):
             await event_queue.enqueue_event(new_text_message(answer, context_id=context.context_id))
             return
