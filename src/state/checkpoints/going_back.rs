@@ -108,7 +108,7 @@ impl State {
     }
 
     /// Whether a replica's spec names no data, and its saves show that it has never written any.
-    fn is_stateless(&self, replica: ReplicaId) -> bool {
+    pub fn is_stateless(&self, replica: ReplicaId) -> bool {
         let spec = self.agents.get(&replica.agent).map(|agent| &agent.spec);
         spec.is_some_and(|spec| spec.checkpoint.is_none() && spec.kept_files().is_empty())
             && self.checkpoint(replica).is_some_and(|latest| latest.incremental)

@@ -139,22 +139,53 @@ class Conversations(GatewayTest):
         self.scale(3)
         self.assert_turn(2, "SendMessage", "hello", contexts, manager=2)
 
-    def test_a_conversation_in_a_replicas_files_waits_for_that_replica(self):
-        env = {"VERSION": "1", "ON_DISK": "1"}
-        program = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "env": env}
+    def deploy_sleeper(self, name, **env):
+        """Deploys two replicas that keep their files, as is the default, and that soon fall asleep."""
+        program = {"command": self.python("mcp2"), "args": [str(HERE / "agents/a2a_chat.py")], "env": {"VERSION": "1", **env}}
         spec = {"replicas": 2, "on_disconnect": "exclusive", "sleep_after_seconds": 3}
-        self.cluster.deploy("diary", expose={"protocol": "a2a"}, wait=False, **program, **spec)
+        self.cluster.deploy(name, expose={"protocol": "a2a"}, wait=False, **program, **spec)
 
-        def send(headers, **ids):
-            _, method, body, version = self.request("SendMessage", "hello", **ids)
-            return self.call("/diary/rpc", method, body, version | headers)
+    def call_agent(self, name, request, **headers):
+        _, method, body, version = request
+        return self.call(f"/{name}/rpc", method, body, version | headers)
 
-        # A call that may go to any replica wakes the first one.
-        replies = (send({"Quorate-Key": str(key)}) for key in range(64))
-        context = next(reply for reply in replies if reply.replica == "diary/2").json["result"]["message"]["contextId"]
-        until("both replicas sleep", lambda: self.cluster.client.agent("diary").get("sleeping"))
-        reply = send({}, contextId=context)
-        self.assertEqual((reply.replica, reply.json["result"]["message"]["parts"][0]["text"]), ("diary/2", "turn 2, version 1"))
+    def send_to(self, name, ordinal, text):
+        """Starts a conversation at one replica, and returns the result."""
+        replies = (self.call_agent(name, self.request("SendMessage", text), **{"Quorate-Key": str(key)}) for key in range(64))
+        return next(reply for reply in replies if reply.replica == f"{name}/{ordinal}").json["result"]
+
+    def await_sleep(self, name):
+        until("both replicas sleep", lambda: self.cluster.client.agent(name).get("sleeping"))
+
+    def count_sleepers(self, name):
+        return sum(one.get("sleeping", False) for one in self.cluster.client.agent(name)["replicas"])
+
+    def test_calls_wait_for_the_replica_whose_files_have_their_conversation_or_task(self):
+        self.deploy_sleeper("diary", ON_DISK="1")
+        self.send_to("diary", 1, "hello")
+        # A call that may go to any replica wakes the first one, so only the second shows that it was searched for.
+        task = self.send_to("diary", 2, "task")["task"]
+        with self.subTest("a conversation"):
+            self.await_sleep("diary")
+            reply = self.call_agent("diary", self.request("SendMessage", "hello", contextId=task["contextId"]))
+            self.assertEqual(
+                (reply.replica, reply.json["result"]["message"]["parts"][0]["text"]), ("diary/2", "turn 2, version 1")
+            )
+        with self.subTest("a task"):
+            self.await_sleep("diary")
+            self.assertEqual(self.call_agent("diary", self.rpc("GetTask", id=task["id"])).json["result"]["id"], task["id"])
+        with self.subTest("a new conversation needs only one replica"):
+            self.await_sleep("diary")
+            self.assertIn(b"turn 1,", self.call_agent("diary", self.request("SendMessage", "hello", contextId="trip")).body)
+            self.assertGreaterEqual(self.count_sleepers("diary"), 1)
+
+    def test_a_search_does_not_wake_replicas_that_have_never_written_a_file(self):
+        self.deploy_sleeper("forgetful")
+        for ordinal in (1, 2):
+            self.send_to("forgetful", ordinal, "hello")
+        self.await_sleep("forgetful")
+        self.assertEqual(self.call_agent("forgetful", self.rpc("GetTask", id="unknown")).json["error"]["code"], -32001)
+        self.assertGreaterEqual(self.count_sleepers("forgetful"), 1)
 
     def test_a_task_and_its_context_belong_to_their_caller(self):
         task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]

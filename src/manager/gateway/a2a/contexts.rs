@@ -34,7 +34,7 @@ impl Contexts {
         self.caller.is_empty()
     }
 
-    /// A new id that names the replica `ordinal`, or none if that is zero.
+    /// A new id that names the replica `ordinal`. With zero, the id names no replica.
     pub fn generate(&self, ordinal: u32) -> String {
         self.id(with_ordinal(rand::random(), ordinal))
     }
@@ -106,6 +106,8 @@ mod tests {
             assert_eq!(replica_named_by(&id), Some(ordinal), "{id}");
             assert_eq!(replica_named_by(&ada.resolve(&format!("trip-{ordinal}"))), None);
         }
+        assert_eq!(replica_named_by("5fffffff"), Some(1));
+        assert_eq!(replica_named_by("20000000"), Some(3));
         for other in ["", "trip", "00000000", "0000ffff"] {
             assert_eq!(replica_named_by(other), None, "{other}");
         }

@@ -72,8 +72,8 @@ pub(super) async fn serve(call: &Call, request: Request) -> Result<Response, Pro
             return Ok(refusal);
         }
     }
-    // No replica has a new context yet, so there is nothing to search for.
     let new_context = confined.new_context.as_deref();
+    // No replica has a new context yet, so there is nothing to search for.
     let routed = confined.body.as_deref().filter(|_| new_context.is_none());
     let operation = Operation::of(&confined.uri, routed.unwrap_or(given));
     request.uri = confined.uri;
@@ -196,30 +196,53 @@ pub(super) async fn locate(
     probe: &Probe,
 ) -> Result<Pin, Problem> {
     let (owners, replicas) = (&call.gateway.owners, call.agent.spec.replicas);
-    let (key, candidates) = (subject.fingerprint(call.agent.id), candidates(call));
-    let is_context = matches!(subject, Subject::Context(_));
-    let is_current = |&(ordinal, epoch): &Owner| {
-        candidates.contains(&Pin::Process(ordinal, epoch)) || is_context && has_saved(call, ordinal)
+    let (key, running) = (subject.fingerprint(call.agent.id), running_processes(call));
+    let context = match subject {
+        Subject::Context(id) => Some(id),
+        Subject::Task(_) => None,
     };
-    if let Some((ordinal, _)) = owners.get(key).filter(is_current) {
+    let is_current = |&(ordinal, epoch): &Owner| {
+        running.contains(&Pin::Process(ordinal, epoch)) || context.is_some() && has_saved(call, ordinal)
+    };
+    let remembered = owners.get(key);
+    if let Some((ordinal, _)) = remembered.filter(is_current) {
         return Ok(Pin::Replica(ordinal));
     }
-    let mut probes = Vec::new();
-    for pin in &candidates {
-        probes.push(ask(call, question(request, probe), *pin, probe));
+    let named = context.and_then(|id| contexts::replica_named_by(id));
+    let named = named.filter(|ordinal| *ordinal <= replicas);
+    if let Some(ordinal) = named.filter(|ordinal| has_saved(call, *ordinal)) {
+        return Ok(Pin::Replica(ordinal));
     }
-    let (mut answers, mut is_certain) = (stream::iter(probes).buffer_unordered(AT_ONCE), true);
-    while let Some((pin, has_it)) = answers.next().await {
-        if let (Some(ordinal), Some(true)) = (pin.ordinal(), has_it) {
-            if let Pin::Process(_, epoch) = pin {
-                owners.put(key, (ordinal, epoch));
-            }
-            return Ok(Pin::Replica(ordinal));
+
+    // Asking a replica that is not running wakes it or waits for it, so those come last. For a context they are not asked at all:
+    // a client's own id is unknown at its first message, which must not depend on every replica.
+    let is_running = |ordinal: u32| running.iter().any(|pin| pin.ordinal() == Some(ordinal));
+    let stopped = (1..=replicas).filter(|ordinal| {
+        context.is_none()
+            && remembered.is_none_or(|(known, _)| known == *ordinal)
+            && !is_running(*ordinal)
+            && has_saved(call, *ordinal)
+    });
+    let stopped = Vec::from_iter(stopped.map(Pin::Replica).take(ASKED - running.len()));
+    let mut is_certain = true;
+    for pins in [&running, &stopped] {
+        let mut probes = Vec::new();
+        for pin in pins {
+            probes.push(ask(call, question(request, probe), *pin, probe));
         }
-        is_certain &= has_it.is_some();
+        let mut answers = stream::iter(probes).buffer_unordered(AT_ONCE);
+        while let Some((pin, has_it)) = answers.next().await {
+            if let (Some(ordinal), Some(true)) = (pin.ordinal(), has_it) {
+                if let Pin::Process(_, epoch) = pin {
+                    owners.put(key, (ordinal, epoch));
+                }
+                return Ok(Pin::Replica(ordinal));
+            }
+            is_certain &= has_it.is_some();
+        }
     }
     // A replica that lists no task of a context may have it all the same, or may not have understood the request.
-    if is_context {
+    if context.is_some() {
         let known = call.gateway.owners_elsewhere(key).await;
         if let Some(owner) = known.into_iter().find(is_current) {
             owners.put(key, owner);
@@ -231,12 +254,11 @@ pub(super) async fn locate(
         let detail = "a replica that may have this task or context did not respond; nothing was sent to the agent, so try again";
         return Err(Problem::new(Code::AgentUnavailable, detail));
     }
-    Ok(match subject {
-        Subject::Task(_) => Pin::Any,
-        Subject::Context(id) => contexts::replica_named_by(id)
-            .filter(|ordinal| *ordinal <= replicas)
-            .or_else(|| Pin::of_key(id.as_bytes(), replicas).ordinal())
-            .map_or(Pin::Any, Pin::Prefer),
+    let hashed = || Pin::of_key(context?.as_bytes(), replicas).ordinal();
+    Ok(match named.or_else(hashed) {
+        Some(ordinal) if has_saved(call, ordinal) => Pin::Replica(ordinal),
+        Some(ordinal) => Pin::Prefer(ordinal),
+        None => Pin::Any,
     })
 }
 
@@ -273,24 +295,17 @@ fn has_saved(call: &Call, ordinal: u32) -> bool {
         agent: agent.id,
         ordinal,
     };
-    agent.is_available(ordinal) && (agent.spec.checkpoint.is_some() || state.checkpoint(replica).is_some())
+    let has_files = state.checkpoint(replica).is_some() && !state.is_stateless(replica);
+    agent.is_available(ordinal) && (agent.spec.checkpoint.is_some() || has_files)
 }
 
-/// The replicas that may have a task: the running ones, and then the others that have saved something.
-fn candidates(call: &Call) -> Vec<Pin> {
-    let (state, spec) = (call.gateway.deps.consensus.objects(), &call.agent.spec);
-    let agent = state.agent(call.agent.id).unwrap_or(&call.agent);
-    let running = serving(&state, agent).map(|one| (one.replica.ordinal, one.epoch));
-    let mut pins: Vec<_> = running
-        .map(|(ordinal, epoch)| Pin::Process(ordinal, epoch))
-        .collect();
-    let is_running = |ordinal: &u32| pins.iter().any(|pin| pin.ordinal() == Some(*ordinal));
-    let others: Vec<_> = (1..=spec.replicas)
-        .filter(|one| !is_running(one) && has_saved(call, *one))
-        .collect();
-    pins.extend(others.into_iter().map(Pin::Replica));
-    pins.truncate(ASKED);
-    pins
+fn running_processes(call: &Call) -> Vec<Pin> {
+    let state = call.gateway.deps.consensus.objects();
+    let running = serving(&state, state.agent(call.agent.id).unwrap_or(&call.agent));
+    running
+        .take(ASKED)
+        .map(|one| Pin::Process(one.replica.ordinal, one.epoch))
+        .collect()
 }
 
 /// Returns whether a replica has the subject, or `None` if it did not respond.

@@ -1,7 +1,7 @@
 """An A2A agent for versions 1.0 and 0.3, which counts the messages of each conversation in memory.
 
 It answers `task` with a task, and other texts with a message. For a path, it works on a task until that file exists.
-With `PER_CALLER`, each caller has tasks of its own. With `ON_DISK`, the counts are files in its home.
+With `PER_CALLER`, each caller has tasks of its own. With `ON_DISK`, the counts and the tasks are files in its home.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from a2a.server.agent_execution import AgentExecutor
 from a2a.server.request_handlers import DefaultRequestHandler
 from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes, create_rest_routes
 from a2a.server.tasks import InMemoryTaskStore, TaskUpdater
-from a2a.types import AgentCapabilities, AgentCard, AgentInterface
+from a2a.types import AgentCapabilities, AgentCard, AgentInterface, Task
 from starlette.applications import Starlette
 
 CARD = AgentCard(
@@ -57,7 +57,16 @@ class Chat(AgentExecutor):
         await TaskUpdater(event_queue, context.task_id, context.context_id).cancel()
 
 
-store, headers = InMemoryTaskStore(), []
+class TasksOnDisk(InMemoryTaskStore):
+    async def save(self, task, context):
+        (Path.home() / task.id).write_bytes(task.SerializeToString())
+
+    async def get(self, task_id, context):
+        file = Path.home() / task_id
+        return Task.FromString(file.read_bytes()) if file.exists() else None
+
+
+store, headers = TasksOnDisk() if "ON_DISK" in os.environ else InMemoryTaskStore(), []
 if "PER_CALLER" in os.environ:
     store = InMemoryTaskStore(owner_resolver=lambda context: context.state["headers"]["quorate-caller"])
     headers = [("Vary", "Quorate-Caller")]
