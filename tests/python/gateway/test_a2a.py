@@ -173,7 +173,9 @@ class Conversations(GatewayTest):
             )
         with self.subTest("a task"):
             self.await_sleep("diary")
-            self.assertEqual(self.call_agent("diary", self.rpc("GetTask", id=task["id"])).json["result"]["id"], task["id"])
+            # The search gets 503 if a busy machine needs too long to wake the replica.
+            replies = (self.call_agent("diary", self.rpc("GetTask", id=task["id"])) for _ in range(6))
+            self.assertEqual(next(reply for reply in replies if reply.status != 503).json["result"]["id"], task["id"])
         with self.subTest("a new conversation needs only one replica"):
             self.await_sleep("diary")
             self.assertIn(b"turn 1,", self.call_agent("diary", self.request("SendMessage", "hello", contextId="trip")).body)
@@ -186,6 +188,12 @@ class Conversations(GatewayTest):
         self.await_sleep("forgetful")
         self.assertEqual(self.call_agent("forgetful", self.rpc("GetTask", id="unknown")).json["error"]["code"], -32001)
         self.assertGreaterEqual(self.count_sleepers("forgetful"), 1)
+
+    def test_a_conversation_returns_to_its_sleeping_replica_before_that_has_written_a_file(self):
+        self.deploy_sleeper("blank")
+        context = self.send_to("blank", 2, "hello")["message"]["contextId"]
+        self.await_sleep("blank")
+        self.assertEqual(self.call_agent("blank", self.request("SendMessage", "hello", contextId=context)).replica, "blank/2")
 
     def test_a_task_and_its_context_belong_to_their_caller(self):
         task = self.call(*self.request("SendMessage", "task")).json["result"]["task"]

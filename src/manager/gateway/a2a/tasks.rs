@@ -14,7 +14,8 @@ use serde_json::{json, value::RawValue};
 
 use super::{
     contexts::Contexts,
-    finishing_owner, question, replica_of,
+    replica_of,
+    search::{finishing_owner, question},
     subject::{Probe, Subject},
 };
 use crate::{
